@@ -2,21 +2,18 @@
 # shellcheck shell=bash disable=SC2154 # stages.sh sets `target`
 
 # PROGRAM:PACKAGE, or one word if Debian's package has the name of the program.
-debian_programs="apache2 caddy chromium curl fish git g++ haproxy ip:iproute2 iptables kill:procps luacheck:lua-check
-    make man:man-db mandoc mkfs.ext4:e2fsprogs nginx:nginx-light redis-server shellcheck strace xz:xz-utils zsh"
-
-# Toolchains, libraries and linters of clients/go and clients/java. Their scripts use these
-# libraries only without a registry; the scripts of released libraries always do.
-debian_packages="golang-go golang-github-gorilla-websocket-dev go-staticcheck openjdk-17-jdk-headless maven checkstyle
-    libjackson2-databind-java libtomcat10-embed-java libtomcat10-java libmaven-compiler-plugin-java
-    libmaven-jar-plugin-java libmaven-resources-plugin-java libsurefire-java junit5"
+debian_programs="apache2 caddy chromium curl fish git g++ haproxy ip:iproute2 iptables javac:openjdk-17-jdk-headless
+    kill:procps luacheck:lua-check make man:man-db mandoc mkfs.ext4:e2fsprogs mvn:maven nginx:nginx-light redis-server
+    shellcheck strace xz:xz-utils zsh"
 
 cargo_deny_version=0.19.0
 node_version_min=20.19
+# For staticcheck in clients/go/lint. The library needs only the version in its go.mod.
+go_version_min=1.26
 
 # Programs that Debian lacks are installed below target/.
 tools=$target/tools
-PATH=$tools/node/bin:$tools/deny/bin:$tools/nextest/bin:$PATH:/usr/sbin:/sbin
+PATH=$tools/node/bin:$tools/go/bin:$tools/deny/bin:$tools/nextest/bin:$PATH:/usr/sbin:/sbin
 
 has() {
     type -P "$1" >/dev/null
@@ -79,13 +76,18 @@ use_conda() {
     PATH=$tools/$1-$2/bin:$PATH
 }
 
+# Maven and Gradle keep the JDK that is in PATH now. A JDK of conda-forge ignores the certificate
+# authorities of the machine, so it can't download through a mirror that needs one of them.
+keep_jdk_for_builds() {
+    local compiler
+    compiler=$(realpath "$(type -P javac)") || missing "a JDK"
+    export JAVA_HOME=${JAVA_HOME:-${compiler%/bin/javac}}
+}
+
 install_debian_programs() {
     local entry packages=()
     for entry in $debian_programs; do
         has "${entry%:*}" || packages+=("${entry#*:}")
-    done
-    for entry in $debian_packages; do
-        [[ $(dpkg-query --show --showformat '${db:Status-Status}' "$entry" 2>/dev/null) == installed ]] || packages+=("$entry")
     done
     python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
     [[ ${#packages[@]} -gt 0 ]] || return 0
@@ -101,6 +103,15 @@ install_node() {
     conda_install node 'nodejs=22' || skip "Node $node_version_min or newer: micromamba can't install it"
 }
 
+has_recent_go() {
+    has go && is_at_least "$(go env GOVERSION)" "go$go_version_min"
+}
+
+install_go() {
+    has_recent_go || conda_install go "go-nocgo=$go_version_min" ||
+        skip "Go $go_version_min or newer: micromamba can't install it"
+}
+
 install_cargo_deny() {
     has cargo-deny || conda_install deny "cargo-deny=$cargo_deny_version" && return
     [[ -z ${CI:-} ]] || cargo install --locked --debug --root "$tools/deny" "cargo-deny@$cargo_deny_version"
@@ -114,6 +125,7 @@ install_nextest() {
 install_programs() {
     install_debian_programs
     install_node
+    install_go
     install_cargo_deny
     install_nextest
 }

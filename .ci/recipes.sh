@@ -140,12 +140,11 @@ go_git() {
     REPOSITORY=$hosted GOPRIVATE=git.example.test use_go 2
 }
 
-# use_go BLOCK: like the library's own scripts, without a module proxy.
+# use_go BLOCK
 use_go() {
-    export GOENV=off GOWORK=off GOPROXY=off GOTOOLCHAIN=local GOFLAGS=-modcacherw CGO_ENABLED=0
+    export GOWORK=off GOTOOLCHAIN=local GOFLAGS=-modcacherw CGO_ENABLED=0
     export GOPATH=$work/go GOCACHE=$target/tmp/go/cache
     go mod init outside
-    go mod edit -replace github.com/gorilla/websocket=/usr/share/gocode/src/github.com/gorilla/websocket
     follow Go "$1"
     cat >main.go <<PROGRAM
 package main
@@ -217,13 +216,10 @@ top_pom() {
   <properties><maven.compiler.release>17</maven.compiler.release></properties>
   $(block "Java with Maven" 2)
   $1
-  <!-- Debian's Jackson, because the build is offline. A property would not reach a dependency. -->
-  <dependencyManagement><dependencies><dependency>
-    <groupId>com.fasterxml.jackson.core</groupId><artifactId>jackson-databind</artifactId><version>2.x</version>
-  </dependency></dependencies></dependencyManagement>
   <build><plugins>
     <plugin><artifactId>maven-resources-plugin</artifactId><version>3.3.0</version></plugin>
     <plugin><artifactId>maven-compiler-plugin</artifactId><version>3.10.1</version></plugin>
+    <plugin><artifactId>maven-dependency-plugin</artifactId><version>3.8.1</version></plugin>
   </plugins></build>
 </project>
 POM
@@ -246,22 +242,22 @@ public class Main {
 PROGRAM
 }
 
-# use_maven FOLDER: Debian's repository stands in for Maven Central. Maven writes the library into
-# its local repository, so each build gets a new copy of Debian's.
+# use_maven FOLDER: Maven copies the library into its local repository, where it would hide a fault
+# of the next recipe.
 use_maven() {
-    local repository=$work/maven classes jar
-    rm -rf "$repository"
-    cp --recursive --symbolic-link /usr/share/maven-repo "$repository"
-    mvn --offline --batch-mode --strict-checksums -Daether.offline.protocols=file "-Dmaven.repo.local=$repository" compile
+    local repository=$work/maven
+    mkdir -p "$repository"
+    find "$repository" -name switchboard-service -prune -exec rm -r {} +
 
-    jar=$(find "$repository" -name "switchboard-service-$VERSION.jar")
-    classes=$(printf ':%s' "$jar" /usr/share/java/jackson-{core,databind,annotations}.jar)
-    says_offline java -cp "$1/target/classes$classes" Main
+    mvn --batch-mode --no-transfer-progress --strict-checksums "-Dmaven.repo.local=$repository" \
+        compile dependency:build-classpath -Dmdep.outputFile=target/classpath
+    says_offline java -cp "$1/target/classes:$(<"$1/target/classpath")" Main
 }
 
-# One subproject for each of Gradle's two languages, with Debian's repository as in `use_maven`.
+# One subproject for each of Gradle's two languages.
 gradle_file() {
     local script
+    keep_jdk_for_builds
     use_conda gradle "$gradle_version"
     follow Java 1
     echo 'include("kotlin", "groovy")' >settings.gradle
@@ -275,13 +271,7 @@ SCRIPT
     done
     enter_clone
 
-    cat >"$work/debian.gradle" <<'SCRIPT'
-gradle.afterProject { project ->
-    project.repositories.findByName('MavenRepo')?.url = 'file:///usr/share/maven-repo'
-    project.configurations.configureEach { resolutionStrategy.force 'com.fasterxml.jackson.core:jackson-databind:2.x' }
-}
-SCRIPT
-    gradle --offline --no-daemon --gradle-user-home "$work/gradle" --init-script "$work/debian.gradle" installDist
+    gradle --no-daemon --gradle-user-home "$work/gradle" installDist
     says_offline kotlin/build/install/kotlin/bin/kotlin
     says_offline groovy/build/install/groovy/bin/groovy
 }

@@ -97,21 +97,41 @@ test_gevent_between() {
     python_tests greenlets socketio_deployed
 }
 
-# The gate runs the tests of the library for Go with the oldest version.
+# The gate runs the tests of the library for Go with the newest version.
 test_go() {
     use_conda go-nocgo "$(version go)"
     unset GOROOT
     clients/go/conformance/run --build
     conformance clients/go/conformance/run awkward-payloads
-    [[ $end == oldest ]] || with_cluster clients/go/test
+    [[ $end == newest ]] || with_cluster clients/go/test
 }
 
 test_java() {
+    keep_jdk_for_builds
     use_conda openjdk "$(version java)"
     use_jackson
     clients/java/conformance/run --build
     conformance clients/java/conformance/run awkward-payloads
     with_cluster clients/java/test
+}
+
+# The gate builds the SDK for Rust with the versions of Cargo.lock.
+test_rust() {
+    local api deadline owner
+    python3 deploy/package/oldest_crates.py "$work/rust"
+    cargo build --quiet --manifest-path "$work/rust/Cargo.toml" --target-dir "$CARGO_TARGET_TMPDIR/rust"
+
+    start_cluster --gateways 1
+    api=http://$(gateways '.[0].api')
+    SWITCHBOARD_API=$api OWNER=oldest timeout 120 "$CARGO_TARGET_TMPDIR/rust/debug/owner" &
+    owner=$!
+    deadline=$((SECONDS + 60))
+    until curl --silent --max-time 10 "$api/v1/users/cart-7/push" --data '{"data":"apples","ack":"client"}' |
+        jq --exit-status --slurp '.[0].results[0].reply[0] == "apples"'; do
+        [[ $SECONDS -lt $deadline ]] || fail "the owner of the manual does not answer"
+        sleep 0.2
+    done
+    kill "$owner"
 }
 
 # is_refused NAME COMMAND...: the command fails, and names the oldest version of the table.

@@ -9,7 +9,7 @@ x-hardened: &hardened
 
 x-program: &program
   <<: *hardened
-  image: ${IMAGE:-switchboard:0.6.0}
+  image: ${IMAGE:-switchboard:0.7.0}
   user: "65532:65532"
 
 x-server: &server

@@ -49,11 +49,11 @@ fn main() -> ExitCode {
     threads::tidy_with(|| mi_collect(false));
 
     let arguments: Vec<OsString> = std::env::args_os().collect();
-    switchboard::process_list::hide_secrets(&arguments);
+    switchboard_program::process_list::hide_secrets(&arguments);
 
     match threads::runtime().build() {
         Ok(runtime) => {
-            let code = runtime.block_on(switchboard::command_line::run(arguments));
+            let code = runtime.block_on(switchboard_program::command_line::run(arguments));
             runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
             log_queue::flush(LOG_PATIENCE);
             code

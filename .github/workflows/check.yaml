@@ -37,7 +37,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          # .ci/released builds the commits of former releases.
+          # .ci/released builds the commit of the last release.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/machine

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use switchboard::client::Directory;
-use switchboard::directory::{
+use switchboard_directory::{
     Batch, Epoch, GatewayAddresses, Op, OpOutcome, OpenSession, Reason, Register, Revision,
 };
-use switchboard::wire::peer::{Answer, RequestBody};
+use switchboard_peer::Directory;
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -43,7 +44,7 @@ pub(crate) async fn run(table: &mut Table) {
     for _ in 0..RUNS {
         for gateway in &gateways {
             // Like an expiry of the leases.
-            let end = RequestBody::EndSession {
+            let end = DirectoryRequest::EndSession {
                 epoch: gateway.epoch,
                 reason: Reason::Expired,
                 fenced: true,
@@ -125,7 +126,7 @@ impl Gateway {
         };
         let Ok(Answer::Opened { epoch, .. }) = self
             .directory
-            .ask(RequestBody::OpenSession(open), PATIENCE)
+            .ask(DirectoryRequest::OpenSession(open), PATIENCE)
             .await
         else {
             panic!("no session");
@@ -142,7 +143,7 @@ impl Gateway {
                 let serials = first..each.min(first + BATCH);
                 let ops = serials
                     .map(|n| again(self.n, n, since.as_ref().map(|since| since[n as usize])));
-                let batch = RequestBody::Batch(Batch {
+                let batch = DirectoryRequest::Batch(Batch {
                     epoch,
                     seq: Some(seq),
                     ops: ops.collect(),

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use switchboard::client::Directory;
-use switchboard::directory::{Batch, Epoch, Reason};
-use switchboard::wire::peer::{Answer, RequestBody};
+use switchboard_directory::{Batch, Epoch, Reason};
+use switchboard_peer::Directory;
 use switchboard_test_kit::http::Client;
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
@@ -46,7 +47,7 @@ pub(crate) async fn run(table: &mut Table) {
 
     let renewing = tokio::spawn(renew(other, witness));
     let began = Instant::now();
-    let end = RequestBody::EndSession {
+    let end = DirectoryRequest::EndSession {
         epoch,
         reason: Reason::Expired,
         fenced: true,
@@ -171,7 +172,7 @@ async fn fill(directory: &Directory, epoch: Epoch) {
             .collect();
         let directory = directory.clone();
         under_way.spawn(async move {
-            let batch = RequestBody::Batch(Batch {
+            let batch = DirectoryRequest::Batch(Batch {
                 epoch,
                 seq: None,
                 ops,
@@ -194,7 +195,7 @@ async fn renew(directory: Directory, epoch: Epoch) -> Times {
         ticks.tick().await;
         let asked = Instant::now();
         let answer = directory
-            .ask(RequestBody::Renew { epoch, handled: 0 }, PATIENCE)
+            .ask(DirectoryRequest::Renew { epoch, handled: 0 }, PATIENCE)
             .await;
         assert!(matches!(answer, Ok(Answer::Renewed { .. })), "{answer:?}");
         times.push(asked.elapsed());

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use switchboard::directory::Batch;
-use switchboard::wire::peer::{Answer, RequestBody};
+use switchboard_directory::Batch;
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 use tokio::time::{Instant, sleep};
 
 use super::processes::{Cluster, load};
@@ -31,7 +32,7 @@ pub(crate) async fn run(table: &mut Table) {
                 ops: vec![registration(run as usize, seq)],
             };
             directory
-                .ask(RequestBody::Batch(batch), Duration::from_secs(10))
+                .ask(DirectoryRequest::Batch(batch), Duration::from_secs(10))
                 .await
         };
         let before = register(1).await;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use switchboard::wire::http::UserBody;
 use switchboard_test_kit::Signal;
 use switchboard_test_kit::http::Client;
+use switchboard_wire::http::UserBody;
 use tokio::time::{Instant, sleep};
 
 use super::processes::{Cluster, Process, get, load};

@@ -247,17 +247,13 @@ impl Site {
             .await
             .expect("the channel is public");
         let url = self.stand_in(Peer::CustomGateway).url();
-        let open = json!({ "gateway": "custom", "nonce": "n", "attempt": round + 1, "lease_ms": 60_000, "deliver_url": url });
-        let session = self.post("/v1/sessions", open).await;
-        let path = format!(
-            "/v1/sessions/{}/batch",
-            session["session"].as_str().expect("a session has an id")
-        );
-        self.post(
-            &path,
-            json!({ "ops": [{ "op": "register", "serial": 1, "user": format!("u{round}-0") }] }),
-        )
-        .await;
+        // All rounds share one session, as long as its lease lasts.
+        let mut sync =
+            json!({ "gateway": "custom", "nonce": "n", "lease_ms": 60_000, "deliver_url": url });
+        sync["session"] = self.post("/v1/sessions:sync", sync.clone()).await["session"].take();
+        sync["ops"] =
+            json!([{ "op": "register", "serial": round + 1, "user": format!("u{round}-0") }]);
+        self.post("/v1/sessions:sync", sync).await;
         self.post(
             &format!("/v1/users/u{round}-0/push"),
             json!({ "data": 1, "timeout_ms": 500 }),

@@ -5,11 +5,12 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
-use switchboard::client::Directory;
-use switchboard::directory::{
+use switchboard_directory::{
     Batch, Epoch, GatewayAddresses, Op, OpOutcome, OpenSession, Policy, Register, Revision,
 };
-use switchboard::wire::peer::{Answer, Failure, RequestBody};
+use switchboard_peer::Directory;
+use switchboard_wire::peer::{Answer, Failure};
+use switchboard_wire::request::DirectoryRequest;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -304,7 +305,7 @@ impl Caller {
                 sleep(pause).await;
                 // After the end of the session, the next batch fails.
                 let _ = to
-                    .ask(RequestBody::Renew { epoch, handled: 0 }, pause)
+                    .ask(DirectoryRequest::Renew { epoch, handled: 0 }, pause)
                     .await;
             }
         });
@@ -352,9 +353,9 @@ impl Caller {
             .collect()
     }
 
-    fn numbered(&mut self, ops: Vec<Op>) -> RequestBody {
+    fn numbered(&mut self, ops: Vec<Op>) -> DirectoryRequest {
         self.seq += 1;
-        RequestBody::Batch(Batch {
+        DirectoryRequest::Batch(Batch {
             epoch: self.epoch,
             seq: Some(self.seq),
             ops,
@@ -427,7 +428,7 @@ async fn open_session_at(
         addresses,
     };
     match directory
-        .ask(RequestBody::OpenSession(open), Duration::from_secs(10))
+        .ask(DirectoryRequest::OpenSession(open), Duration::from_secs(10))
         .await
     {
         Ok(Answer::Opened { epoch, .. }) => epoch,

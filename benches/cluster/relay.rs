@@ -3,10 +3,12 @@
 
 use std::time::Duration;
 
-use switchboard::directory::{Batch, Epoch, Op};
-use switchboard::peer::{Reply, RequestLink, Routes};
-use switchboard::wire::peer::{Answer, Hello, Purpose, Request, RequestBody, Response};
 use switchboard_deadline::Deadline;
+use switchboard_directory::{Batch, Epoch, Op};
+use switchboard_peer::links::{RequestLink, Routes};
+use switchboard_wire::frames::Reply;
+use switchboard_wire::peer::{Answer, Hello, Purpose, Response};
+use switchboard_wire::request::{DirectoryRequest, RequestFrame};
 use tokio::time::Instant;
 
 use super::processes::{CLUSTER, Cluster};
@@ -27,9 +29,9 @@ struct Caller {
 }
 
 impl Caller {
-    async fn ask(&mut self, body: RequestBody) -> Duration {
+    async fn ask(&mut self, request: DirectoryRequest) -> Duration {
         let asked = Instant::now();
-        let sent = self.calls.send(|id| Request { id, body }).await;
+        let sent = self.calls.send(|id| RequestFrame { id, request }).await;
         let reply = self
             .calls
             .answer(sent, PATIENCE)
@@ -47,7 +49,7 @@ impl Caller {
 
     async fn round(&mut self) {
         let renewed = self
-            .ask(RequestBody::Renew {
+            .ask(DirectoryRequest::Renew {
                 epoch: self.epoch,
                 handled: 0,
             })
@@ -55,7 +57,7 @@ impl Caller {
         self.seq += 1;
         let ops: Vec<Op> = vec![registration(self.n, self.seq)];
         let registered = self
-            .ask(RequestBody::Batch(Batch {
+            .ask(DirectoryRequest::Batch(Batch {
                 epoch: self.epoch,
                 seq: Some(self.seq),
                 ops,

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use switchboard::net::framed;
-use switchboard::wire::peer::{Hello, PREAMBLE};
+use switchboard_runtime::net::framed;
 use switchboard_test_kit::arguments::PEER_PORT;
+use switchboard_wire::peer::{Hello, PREAMBLE};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::unbounded_channel;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use switchboard::directory::Op;
-use switchboard::directory::limits::OP_TOPICS_MAX;
+use switchboard_directory::Op;
+use switchboard_directory::limits::OP_TOPICS_MAX;
 use switchboard_test_kit::{exact_cpu_seconds, poll};
 use tokio::time::{Instant, sleep};
 

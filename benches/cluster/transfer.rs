@@ -3,12 +3,13 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use switchboard::client::Directory;
-use switchboard::directory::Batch;
-use switchboard::wire::http::TransferLeaderBody;
-use switchboard::wire::peer::{Answer, RequestBody};
+use switchboard_directory::Batch;
+use switchboard_peer::Directory;
 use switchboard_test_kit::Signal;
 use switchboard_test_kit::http::Method;
+use switchboard_wire::http::TransferLeaderBody;
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -107,7 +108,7 @@ async fn register(directory: Directory, epoch: u64, caller: usize, answered: Ans
             ops: vec![registration(caller, seq)],
         };
         let answer = directory
-            .ask(RequestBody::Batch(batch), Duration::from_secs(10))
+            .ask(DirectoryRequest::Batch(batch), Duration::from_secs(10))
             .await;
         assert!(matches!(answer, Ok(Answer::Batch(Ok(_)))), "{answer:?}");
         answered

@@ -13,7 +13,7 @@ use std::process;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use switchboard::directory::{
+use switchboard_directory::{
     Applied, Batch, Command, Directory, Entry, Epoch, GatewayAddresses, Op, OpenSession, Policy,
     Reason, Register,
 };

@@ -12,16 +12,16 @@ const GROUPS = new Map([
   ['faults', [...FAULTS.keys()]],
 ]);
 
-const USAGE = `Usage: node run.js --program PATH --server COMMAND [--beside COMMAND] [--released PATH] [GROUP|CASE...]
+const USAGE = `Usage: node run.js --program PATH --server COMMAND [--beside COMMAND] [GROUP|CASE...]
 Groups: ${[...GROUPS.keys()].join(' ')}
 Cases: ${[...CASES.keys()].join(' ')}`;
 
 /** Failed cases after which the run ends, because each may wait for a whole deadline. */
 const FAILURES_MAX = 3;
 
-const { program, server, beside, released, names } = readArguments();
+const { program, server, beside, names } = readArguments();
 const stopsNodes = names.some((name) => MINORITY.has(name));
-const cluster = { limitsMembers: names.includes('member-limit'), releasedProgram: released };
+const cluster = { limitsMembers: names.includes('member-limit') };
 const testbed = await Testbed.create(program, server, { poolCommand: beside, stopsNodes, cluster });
 const hasPassed = await runAll(testbed, names).catch((error) => report('the cluster', error, testbed));
 await testbed.close();
@@ -35,7 +35,6 @@ function readArguments() {
         program: { type: 'string' },
         server: { type: 'string' },
         beside: { type: 'string' },
-        released: { type: 'string' },
         help: { type: 'boolean' },
       },
       allowPositionals: true,
@@ -51,7 +50,7 @@ function readArguments() {
     if (unknown !== undefined) throw new Error(`there is no case ${unknown}`);
 
     const names = chosen.length > 0 ? chosen : [...GROUPS.values()].flat();
-    return { program: values.program, server: values.server, beside: values.beside, released: values.released, names };
+    return { program: values.program, server: values.server, beside: values.beside, names };
   } catch (error) {
     console.error(`${cause(error)}\n${USAGE}`);
     process.exit(1);

@@ -24,6 +24,8 @@ type Logout struct {
 	IssuedBefore time.Time `json:"issued_before"`
 	Until        time.Time `json:"until"`
 	Revision     uint64    `json:"revision"`
+
+	_ namedFields
 }
 
 // BanOptions are the terms of a ban. A zero value selects the default.
@@ -44,6 +46,8 @@ type Ban struct {
 	Reason string    `json:"reason"`
 	// Revision is the one at which the ban was made.
 	Revision uint64 `json:"revision"`
+
+	_ namedFields
 }
 
 // BanResult is a new ban, with the connections that it has closed.
@@ -52,6 +56,8 @@ type BanResult struct {
 	Disconnected int `json:"disconnected"`
 	// Pending has the connections that were not gone in time.
 	Pending []string `json:"pending"`
+
+	_ namedFields
 }
 
 // Logout invalidates the tokens that a user has got so far, and closes their connections.

@@ -45,7 +45,7 @@ func TestRightsOfClientsAndMessageRules(t *testing.T) {
 
 	socket = connect()
 	banned := must(service.Ban(s.ctx, user, BanOptions{Until: until, Reason: "spam", Timeout: patience}))
-	s.equal(banned.Ban, Ban{user, until, "spam", banned.Revision})
+	s.equal(banned.Ban, Ban{User: user, Until: until, Reason: "spam", Revision: banned.Revision})
 	s.equal(next(socket).Code, 4003.0)
 	forever := must(service.Ban(s.ctx, "mallory", BanOptions{})).Ban
 	s.equal(forever.Until.IsZero(), true)
@@ -60,7 +60,9 @@ func TestRightsOfClientsAndMessageRules(t *testing.T) {
 		s.equal(must(service.DeleteMessageRule(s.ctx, preset.Name)), true)
 	}
 	rule := MessageRule{Name: "rooms", Topics: []string{"room:*"}, Count: 5, Age: 59500 * time.Millisecond}
-	stored := MessageRule{"rooms", rule.Topics, []string{}, 5, time.Minute, 1 << 20}
+	stored := MessageRule{
+		Name: "rooms", Topics: rule.Topics, Users: []string{}, Count: 5, Age: time.Minute, Bytes: 1 << 20,
+	}
 	s.equal(must(service.SetMessageRule(s.ctx, rule)), stored)
 	s.equal(must(service.MessageRules(s.ctx)), []MessageRule{stored})
 	for _, existed := range []bool{true, false} {

@@ -8,7 +8,6 @@ package switchboard
 import (
 	"context"
 	"encoding/json"
-	"strings"
 	"time"
 )
 
@@ -18,8 +17,6 @@ const (
 	callTimeMax        = 5 * time.Minute
 	// callGrace is the time for a process to respond, beyond the wait and the timeout.
 	callGrace = 5 * time.Second
-	// noRoute starts the message with which all releases without calls answer these routes.
-	noRoute = "there is no route"
 )
 
 // earlyRefusals are the statuses with which a process or a proxy refuses a request before it passes
@@ -64,12 +61,16 @@ type CallResult struct {
 	Reason string `json:"-"`
 	// Candidates are up to 16 connections that match, with the reason "several_connections".
 	Candidates []Candidate `json:"-"`
+
+	_ namedFields
 }
 
 // Candidate is one of several connections that match a call.
 type Candidate struct {
 	Connection string `json:"connection"`
 	Device     string `json:"device"`
+
+	_ namedFields
 }
 
 // retryScope names the further attempts that can mend a failure.
@@ -230,8 +231,6 @@ func failedCall(failure *Error) (CallResult, retryScope) {
 		return notSent(orDefault(body.Reason, fallback)), retryScopeOf(body)
 	case failure.Status == 429:
 		return notSent(fallback), noRetry
-	case failure.Code == "not_found" && strings.HasPrefix(failure.Message, noRoute):
-		return notSent("no_calls"), tryElsewhere
 	case contains(earlyRefusals, failure.Status):
 		return notSent("refused"), noRetry
 	}

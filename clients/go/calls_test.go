@@ -108,7 +108,7 @@ func TestCallsThatNoClientGets(t *testing.T) {
 	s.register(on, second, second, RegisterOptions{Device: "spare"})
 	result, _ := s.call(s.service, ToUser(a.user), Call{Event: "job"})
 	s.equal(result.Reason, "several_connections")
-	s.equal(contains(result.Candidates, Candidate{second.Connection(), "spare"}), true)
+	s.equal(contains(result.Candidates, Candidate{Connection: second.Connection(), Device: "spare"}), true)
 }
 
 func TestACallWithALostResponseIsNotRepeated(t *testing.T) {
@@ -131,7 +131,8 @@ func TestOnlyACallThatWasNotAppliedGoesToTheNextAddress(t *testing.T) {
 		want   string
 	}{
 		{503, `{"error":{"code":"unavailable","applied":"no"},"reason":"stopping"}`, "not_sent offline"},
-		{404, `{"error":{"code":"not_found","message":"there is no route POST"}}`, "not_sent offline"},
+		{503, `{"error":{"code":"unavailable","applied":"no"},"reason":"unreachable"}`, "not_sent offline"},
+		{404, `{"error":{"code":"not_found","message":"there is no route POST"}}`, "not_sent refused"},
 		{503, `{"error":{"code":"unavailable","applied":"no"},"reason":"fenced"}`, "not_sent fenced"},
 		{429, "slow down", "not_sent rate_limited"},
 		{307, "", "not_sent refused"},

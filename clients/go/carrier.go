@@ -47,8 +47,7 @@ type attachRequest struct {
 	Session    string `json:"session,omitempty"`
 	URL        string `json:"url,omitempty"`
 	LeaseMs    int64  `json:"lease_ms"`
-	// A carrier takes these fields from version 2 on.
-	Kinds      bool   `json:"kinds,omitempty"`
+	Kinds      bool   `json:"kinds"`
 	Socket     string `json:"socket,omitempty"`
 	ReattachMs int64  `json:"reattach_ms,omitempty"`
 }
@@ -267,12 +266,6 @@ func (r *Registry) attach(s *stream, within time.Duration) (failure *Error) {
 		return nil
 	}
 
-	if r.members.outgrows(s) && r.hasLease() {
-		failure = errOldCarrier()
-		s.close(0, failure)
-		return failure
-	}
-
 	c.attachment++
 	s.attachment = c.attachment
 
@@ -282,11 +275,6 @@ func (r *Registry) attach(s *stream, within time.Duration) (failure *Error) {
 	s.request("attach", r.attachRequest(s), nil, func(raw response) {
 		var answer syncResponse
 		answer, failure = renewalOf(raw)
-		// The former stream may have sent the first member meanwhile.
-		if failure == nil && answer.Session == r.session.id && r.members.outgrows(s) {
-			failure = errOldCarrier()
-		}
-
 		if failure == nil {
 			r.adopt(s, sent, answer)
 		} else {
@@ -302,27 +290,19 @@ func (r *Registry) attach(s *stream, within time.Duration) (failure *Error) {
 	return failure
 }
 
-func errOldCarrier() *Error {
-	return errorf(CodeUnavailable, "the gateway is too old for member rules")
-}
-
 func (r *Registry) attachRequest(s *stream) attachRequest {
-	body := attachRequest{
-		Gateway: r.settings.Name, Nonce: r.nonce, Attachment: s.attachment,
-		URL: r.settings.URL, LeaseMs: millis(r.settings.Lease),
-	}
-	// Without the ID, a new session replaces the one whose members could never leave.
-	if !r.members.outgrows(s) {
-		body.Session = r.session.id
-	}
-
-	if s.hello.Version >= 2 {
-		body.Kinds = true
+	return attachRequest{
+		Gateway:    r.settings.Name,
+		Nonce:      r.nonce,
+		Attachment: s.attachment,
+		Session:    r.session.id,
+		URL:        r.settings.URL,
+		LeaseMs:    millis(r.settings.Lease),
+		Kinds:      true,
 		// A connection of Settings.DialContext may have no address.
-		body.Socket = fmt.Sprint(s.socket.LocalAddr())
-		body.ReattachMs = millis(r.settings.Reattach)
+		Socket:     fmt.Sprint(s.socket.LocalAddr()),
+		ReattachMs: millis(r.settings.Reattach),
 	}
-	return body
 }
 
 func (r *Registry) adopt(s *stream, sent time.Time, answer syncResponse) {

@@ -65,6 +65,8 @@ type Message struct {
 type Publisher struct {
 	User       string `json:"user"`
 	Connection string `json:"connection"`
+
+	_ namedFields
 }
 
 func (m *Message) size() int { return len(m.Data) + len(m.Binary) }

@@ -28,6 +28,8 @@ type DisconnectResult struct {
 	// Pending has the connections that were not gone in time.
 	Pending  []string `json:"pending"`
 	Revision uint64   `json:"revision"`
+
+	_ namedFields
 }
 
 // SubscriptionResult counts the connections whose topics a service has changed.
@@ -37,6 +39,8 @@ type SubscriptionResult struct {
 	// Unanswered names gateways that may or may not have made the change.
 	Unanswered []string `json:"unanswered"`
 	Revision   uint64   `json:"revision"`
+
+	_ namedFields
 }
 
 // SubscriptionRefusal says why the topics of a connection have not changed.
@@ -45,6 +49,8 @@ type SubscriptionRefusal struct {
 	Code       string `json:"code"`
 	Message    string `json:"message"`
 	Temporary  bool   `json:"temporary"`
+
+	_ namedFields
 }
 
 // Disconnect closes the connections of a user. Unlike [Service.Ban], it lets the user come back.

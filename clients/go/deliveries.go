@@ -46,8 +46,6 @@ type delivery struct {
 	release
 	Granted uint64 `json:"granted"`
 
-	legacyFields
-
 	// fingerprint identifies the content of a push that its sender may repeat.
 	fingerprint uint64
 }
@@ -85,10 +83,6 @@ type target struct {
 
 // prepare adds the parts of the frame outside of the body. It runs without the lock.
 func (d *delivery) prepare(frame incoming) {
-	if d.Kind == "" {
-		d.addKind()
-	}
-
 	d.Trace = frame.Trace
 	if frame.payload != nil {
 		d.Binary = frame.payload
@@ -121,7 +115,7 @@ func (d *delivery) start(r *Registry, from responder) {
 	case kindSession:
 		from.answer(r.takeMessage(d))
 	case kindCall:
-		r.takeCall(d.call(), d.Trace, from)
+		r.takeCall(d, from)
 	case kindRelease:
 		r.release(d.release)
 		from.answer(emptyResult)
@@ -130,13 +124,6 @@ func (d *delivery) start(r *Registry, from responder) {
 		from.answer(emptyResult)
 	default:
 		from.answer(emptyResult)
-	}
-}
-
-func (d *delivery) call() *callRequest {
-	return &callRequest{
-		ID: d.ID, Connection: d.Connection, Granted: d.Granted, Event: d.Event, Data: d.Data,
-		TimeoutMs: d.TimeoutMs, DataError: d.DataError,
 	}
 }
 

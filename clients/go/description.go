@@ -13,7 +13,7 @@ import (
 )
 
 // libraryVersion is written by deploy/package/versions, because a replaced module has no version.
-const libraryVersion = "0.6.0"
+const libraryVersion = "0.7.0"
 
 const descriptionHeader = "Switchboard-Server"
 

@@ -67,6 +67,8 @@ type HandlerError struct {
 	Code    string          `json:"code"`
 	Message string          `json:"message"`
 	Data    json.RawMessage `json:"data,omitempty"`
+
+	_ namedFields
 }
 
 func (e *HandlerError) Error() string { return e.Code + ": " + e.Message }

@@ -17,7 +17,6 @@ const envelopeBytesMax = 128
 // hello is the first frame of a carrier.
 type hello struct {
 	Type          string `json:"type"`
-	Version       int    `json:"version"`
 	Gateway       string `json:"gateway"`
 	HeartbeatMs   int64  `json:"heartbeat_ms"`
 	FrameBytesMax int    `json:"frame_bytes_max"`

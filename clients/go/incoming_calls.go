@@ -22,17 +22,6 @@ const (
 	statusCancelled status = "cancelled"
 )
 
-type callRequest struct {
-	ID         string          `json:"id"`
-	Connection string          `json:"connection"`
-	Granted    uint64          `json:"granted"`
-	Event      string          `json:"event"`
-	Data       json.RawMessage `json:"data"`
-	TimeoutMs  int64           `json:"timeout_ms"`
-	// DataError comes from readable.
-	DataError string `json:"data_error"`
-}
-
 type callAnswer struct {
 	Status status          `json:"status"`
 	Reply  json.RawMessage `json:"reply,omitempty"`
@@ -135,7 +124,7 @@ func (c *IncomingCall) answer(answer callAnswer, err error) {
 	c.open.finish(answer)
 }
 
-func (r *Registry) takeCall(request *callRequest, trace Trace, from responder) {
+func (r *Registry) takeCall(request *delivery, from responder) {
 	reg := r.find(request.Connection)
 	if refusal := r.refuseCall(reg, request.ID); refusal != "" {
 		from.answer(callResult{callAnswer{Status: refusal}})
@@ -151,7 +140,7 @@ func (r *Registry) takeCall(request *callRequest, trace Trace, from responder) {
 	c := &openCall{id: request.ID, bytes: len(request.Data), registration: reg, from: from}
 	c.public = &IncomingCall{
 		ID: request.ID, Event: request.Event, Data: request.Data, Timeout: fromMillis(request.TimeoutMs),
-		Granted: request.Granted, Trace: trace, open: c,
+		Granted: request.Granted, Trace: request.Trace, open: c,
 	}
 	if request.Data == nil {
 		c.public.Data = json.RawMessage("null")

@@ -21,6 +21,8 @@ type User struct {
 	// LastSeen is the end of the last connection while that event is retained, and otherwise zero.
 	LastSeen time.Time `json:"last_seen"`
 	Revision uint64    `json:"revision"`
+
+	_ namedFields
 }
 
 // Connection is a registered socket.
@@ -37,6 +39,8 @@ type Connection struct {
 	Remote      string          `json:"remote"`
 	Meta        json.RawMessage `json:"meta"`
 	MetaVersion uint64          `json:"meta_version"`
+
+	_ namedFields
 }
 
 // Topic is the state of a topic.
@@ -47,17 +51,12 @@ type Topic struct {
 	AtLeast     bool     `json:"at_least"`
 	Gateways    []string `json:"gateways"`
 	Revision    uint64   `json:"revision"`
+
+	_ namedFields
 }
 
 // Members are the subscribers of a topic.
 type Members struct {
-	Members []Member `json:"members"`
-	// Unknown names gateways that have subscribers and can't name them.
-	Unknown []string `json:"unknown"`
-}
-
-// Subscribers are the [Members] of a topic with all further fields. Later releases may add fields.
-type Subscribers struct {
 	Members []Member `json:"members"`
 	// Unknown names gateways that have subscribers and can't name them.
 	Unknown []string `json:"unknown"`
@@ -71,6 +70,8 @@ type Subscribers struct {
 type Member struct {
 	User       string `json:"user"`
 	Connection string `json:"connection"`
+
+	_ namedFields
 }
 
 // User looks up a user. It also has a result for a user who never connected.
@@ -124,29 +125,23 @@ func (s *Service) Topic(ctx context.Context, topic string) (Topic, error) {
 
 // Members lists all subscribers of a topic. Each page of 1,000 has its own deadline.
 func (s *Service) Members(ctx context.Context, topic string) (Members, error) {
-	all, err := s.Subscribers(ctx, topic)
-	return Members{all.Members, all.Unknown}, err
-}
-
-// Subscribers is like [Service.Members], and returns all fields of the list.
-func (s *Service) Subscribers(ctx context.Context, topic string) (Subscribers, error) {
 	if failure := ToTopic(topic).check(); failure != nil {
-		return Subscribers{}, failure
+		return Members{}, failure
 	}
 
-	var all Subscribers
+	var all Members
 	parameters := url.Values{"limit": {itemsPerPage}}
 	for {
 		var page struct {
-			Subscribers
+			Members
 			NextCursor string `json:"next_cursor"`
 		}
 		r := request{path: ToTopic(topic).path() + "/members" + s.query(parameters)}
 		if err := s.lookUp(ctx, r, &page); err != nil {
-			return Subscribers{}, err
+			return Members{}, err
 		}
 
-		all.Members = append(all.Members, page.Members...)
+		all.Members = append(all.Members, page.Members.Members...)
 		all.Unknown = appendNew(all.Unknown, page.Unknown)
 		all.Revision = orDefault(all.Revision, page.Revision)
 

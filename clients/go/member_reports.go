@@ -5,8 +5,6 @@ package switchboard
 import "time"
 
 const (
-	// memberRulesVersion is the first version of the stream that takes members.
-	memberRulesVersion = 2
 	// goimClientsTopic serves the cluster itself, so no rule covers it.
 	goimClientsTopic = "goim-clients"
 
@@ -45,15 +43,12 @@ type memberState struct {
 
 	// reported is the version of the latest queued report.
 	reported uint64
-	// hasSent says that a batch has taken a membership or a report.
-	hasSent bool
 }
 
 // memberReport is a version of the rules to report.
 type memberReport uint64
 
-func (report memberReport) take(r *Registry) operation {
-	r.members.hasSent = true
+func (report memberReport) operation() operation {
 	return operation{Op: "members_reported", Version: &report}
 }
 
@@ -68,11 +63,6 @@ func (s *memberState) covers(topic string) bool {
 
 // needsSync reports whether the next sync is due even without changes.
 func (s *memberState) needsSync() bool { return s.isStale || len(s.unvisited) > 0 }
-
-// outgrows reports whether a carrier is too old to continue this session.
-func (s *memberState) outgrows(carrier *stream) bool {
-	return s.hasSent && carrier.hello.Version < memberRulesVersion
-}
 
 // noteMemberRules adopts only later rules, because a new carrier may lag.
 func (r *Registry) noteMemberRules(rules memberRulesNotice) {
@@ -98,22 +88,6 @@ func (r *Registry) noteMemberRules(rules memberRulesNotice) {
 	s.unvisited = make([]*Registration, 0, len(r.registrations))
 	for _, reg := range r.registrations {
 		s.unvisited = append(s.unvisited, reg)
-	}
-}
-
-// forgetMemberRules starts over, in a session that has sent nothing about members.
-func (r *Registry) forgetMemberRules() {
-	r.members.retryTimer.stop()
-	r.members = memberState{}
-
-	unsent := &r.session.unsent
-	for change := unsent.Front(); change != nil; {
-		next := change.Next()
-		switch change.Value.(type) {
-		case *userMembership, memberReport:
-			unsent.Remove(change)
-		}
-		change = next
 	}
 }
 

@@ -22,6 +22,8 @@ type MemberRule struct {
 	// Grace is the time for which a user stays a member without a subscribed connection: [NoGrace],
 	// or up to 5 minutes. Zero selects the default of 1.5 s.
 	Grace time.Duration `json:"-"`
+
+	_ namedFields
 }
 
 // memberRuleBody is a rule as the API spells it.
@@ -44,6 +46,8 @@ type TopicUsers struct {
 	Unknown  []string `json:"unknown"`
 	// Revision is the position after which a watch continues the list.
 	Revision uint64 `json:"revision"`
+
+	_ namedFields
 }
 
 // RuleTopics are the topics of a member rule that have members.
@@ -74,6 +78,8 @@ type UserTopics struct {
 	Complete bool     `json:"complete"`
 	Unknown  []string `json:"unknown"`
 	Revision uint64   `json:"revision"`
+
+	_ namedFields
 }
 
 // UserTopic is one topic of a user.
@@ -83,6 +89,8 @@ type UserTopic struct {
 	Connections int `json:"connections"`
 	// Member says that the directory has the user as a member, under a [MemberRule].
 	Member bool `json:"member"`
+
+	_ namedFields
 }
 
 // SetMemberRule replaces the whole rule with this name, and returns it with its grace period.
@@ -141,7 +149,9 @@ func (s *Service) TopicUsers(ctx context.Context, topic string) (TopicUsers, err
 	if err != nil {
 		return TopicUsers{}, err
 	}
-	return TopicUsers{topic, all.Users, all.Complete, all.Unknown, all.Revision}, nil
+	return TopicUsers{
+		Topic: topic, Users: all.Users, Complete: all.Complete, Unknown: all.Unknown, Revision: all.Revision,
+	}, nil
 }
 
 // RuleTopics lists all topics of a member rule that have members, always linearizably. Each page of

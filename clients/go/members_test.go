@@ -40,7 +40,8 @@ func TestMembersFollowRulesAndTheLimit(t *testing.T) {
 	s.equal(must(s.service.MemberRules(s.ctx)), []MemberRule{rule})
 	list := s.hasUsers(room, first.user)
 	s.equal(must(s.service.RuleTopics(s.ctx, "rooms")).Topics, []string{room})
-	s.equal(must(s.service.UserTopics(s.ctx, first.user)).Topics, []UserTopic{{"news", 1, false}, {room, 1, true}})
+	s.equal(must(s.service.UserTopics(s.ctx, first.user)).Topics,
+		[]UserTopic{{Topic: "news", Connections: 1}, {Topic: room, Connections: 1, Member: true}})
 
 	// Only the last socket of a user leaves.
 	types := []EventType{EventMemberJoined, EventMemberLeft, EventTopicOccupied, EventTopicVacated}

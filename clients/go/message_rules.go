@@ -21,6 +21,8 @@ type MessageRule struct {
 	Age time.Duration `json:"-"`
 	// Bytes is the maximum size of the messages: 1 MiB by default.
 	Bytes int64 `json:"bytes,omitempty"`
+
+	_ namedFields
 }
 
 // ruleBody is a rule as the API spells it.

@@ -63,8 +63,8 @@ func TestRequestsAndCallsTryAllAddressesOfAName(t *testing.T) {
 	s.equal(result.Outcome, OutcomeOffline)
 
 	// This answer allows one round only.
-	outdated, _ := s.answeringAPI(404, `{"error":{"code":"not_found","message":"there is no route POST"}}`)
-	z = zoneOf(outdated, s.apis[0])
+	cutOff, _ := s.answeringAPI(503, `{"error":{"code":"unavailable","applied":"no"},"reason":"unreachable"}`)
+	z = zoneOf(cutOff, s.apis[0])
 	answer, _ := z.inOrder(s.serviceWith(z.settings())).Call(s.ctx, ToUser("nobody"), Call{Event: "job"})
 	s.equal(answer.Reason, "offline")
 }

@@ -90,6 +90,8 @@ type PushResult struct {
 	Unanswered []string `json:"unanswered"`
 	// IdempotencyKey is the key with which the push can be repeated.
 	IdempotencyKey string `json:"-"`
+
+	_ namedFields
 }
 
 // Receipt is the result of a push for one connection.
@@ -102,6 +104,8 @@ type Receipt struct {
 	// Reply is the answer of the client, with AckClient. ReplyError says why it is lacking.
 	Reply      json.RawMessage `json:"reply"`
 	ReplyError string          `json:"reply_error"`
+
+	_ namedFields
 }
 
 type pushBody struct {

@@ -79,6 +79,8 @@ type Owner struct {
 	Granted uint64 `json:"granted"`
 	// Live is false if its session has ended, or if it waits for the place itself.
 	Live bool `json:"live"`
+
+	_ namedFields
 }
 
 // Registration is one socket in a [Registry].

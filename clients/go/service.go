@@ -65,6 +65,8 @@ type UserResult struct {
 	PushResult
 	// Err is the error that [Service.Push] would return for this user.
 	Err error
+
+	_ namedFields
 }
 
 // PushToUsers sends one message to up to 10,000 users. The map has each of them, even beside an
@@ -89,14 +91,14 @@ func (s *Service) PushToUsers(ctx context.Context, users []string, push Push) (m
 	if failure != nil {
 		result, err := tried.failed(failure)
 		for _, user := range users {
-			results[user] = UserResult{result, err}
+			results[user] = UserResult{PushResult: result, Err: err}
 		}
 		return results, err
 	}
 
 	for _, entry := range report.Results {
 		result, err := report.resultOf(entry, tried)
-		results[entry.User] = UserResult{result, err}
+		results[entry.User] = UserResult{PushResult: result, Err: err}
 	}
 	return results, nil
 }

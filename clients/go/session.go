@@ -232,7 +232,7 @@ func (r *Registry) takeUnsent() (operations []operation) {
 		case *userMembership:
 			operations = append(operations, change.take(r))
 		case memberReport:
-			operations = append(operations, change.take(r))
+			operations = append(operations, change.operation())
 		case unregistration:
 			operations = append(operations, change.operation())
 		case *Registration:
@@ -454,8 +454,6 @@ func (r *Registry) attached(sent time.Time, answer syncResponse) {
 	r.session.dropOpenSync()
 	if answer.Session != r.session.id {
 		r.restart(answer.Session)
-	} else if r.carrier.current.hello.Version < memberRulesVersion {
-		r.forgetMemberRules()
 	}
 
 	r.renew(sent, answer)
@@ -477,7 +475,9 @@ func (r *Registry) restart(id string) {
 	s.batchSize = 0
 	s.pending = map[*Registration]struct{}{}
 	s.unsent.Init()
-	r.forgetMemberRules()
+
+	r.members.retryTimer.stop()
+	r.members = memberState{}
 	r.rejoinTopics()
 
 	all := make([]*Registration, 0, len(r.registrations))

@@ -43,6 +43,8 @@ type Status struct {
 	Reconnects uint64 `json:"reconnects"`
 	// DroppedWrites is the total of messages that a registered socket did not get.
 	DroppedWrites uint64 `json:"droppedWrites"`
+
+	_ namedFields
 }
 
 // MarshalJSON gives the error as its text.

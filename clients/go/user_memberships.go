@@ -101,7 +101,6 @@ func (u *userMembership) reconcile(r *Registry) {
 
 // take turns the queued change of a membership into an operation.
 func (u *userMembership) take(r *Registry) operation {
-	r.members.hasSent = true
 	u.unsent = nil
 	if len(u.holders) == 0 {
 		u.state = notJoined

@@ -35,11 +35,11 @@ type WatchOptions struct {
 	Topic string
 }
 
-// Watch has the changes of the cluster, each once and in order. One goroutine at a time calls Next
-// or NextChange; the other methods work from any goroutine.
+// Watch has the changes of the cluster, each once and in order. One goroutine at a time calls Next;
+// the other methods work from any goroutine.
 type Watch struct {
 	// events has no buffer, so the backlog of a slow reader stays in the cluster.
-	events chan Change
+	events chan WatchEvent
 	// err is the cause of the end. It is set before events closes.
 	err    error
 	mark   atomic.Pointer[string]
@@ -50,7 +50,7 @@ type Watch struct {
 // Without After, it has every change after this call returns.
 func (s *Service) Watch(ctx context.Context, options WatchOptions) (*Watch, error) {
 	watching, cancel := context.WithCancel(ctx)
-	w := &Watch{events: make(chan Change), cancel: cancel}
+	w := &Watch{events: make(chan WatchEvent), cancel: cancel}
 	s.cluster.watches.Store(w, nil)
 	release := func() {
 		w.cancel()
@@ -126,17 +126,11 @@ func (o WatchOptions) filters() url.Values {
 // and loses nothing. After the end of the watch, the error is [ErrWatchClosed], that of the context
 // of the watch, or an [*Error] with the refusal of the cluster.
 func (w *Watch) Next(ctx context.Context) (WatchEvent, error) {
-	change, err := w.NextChange(ctx)
-	return change.WatchEvent, err
-}
-
-// NextChange is like [Watch.Next], and returns all fields of the event.
-func (w *Watch) NextChange(ctx context.Context) (Change, error) {
 	for ctx.Err() == nil {
 		select {
 		case event, isOpen := <-w.events:
 			if !isOpen {
-				return Change{}, w.err
+				return WatchEvent{}, w.err
 			}
 
 			w.mark.Store(&event.Mark)
@@ -146,7 +140,7 @@ func (w *Watch) NextChange(ctx context.Context) (Change, error) {
 		case <-ctx.Done():
 		}
 	}
-	return Change{}, ctx.Err()
+	return WatchEvent{}, ctx.Err()
 }
 
 // Mark returns the position after the last event of Next. It also advances while Next waits and the
@@ -162,7 +156,7 @@ type watchReader struct {
 	parameters url.Values
 	// mark is the position after the last event that Next has taken.
 	mark   string
-	events chan<- Change
+	events chan<- WatchEvent
 }
 
 // run returns a refusal of the cluster, or nil when the context ends.
@@ -233,7 +227,7 @@ func (r *watchReader) passLines(ctx context.Context, stream io.Reader) {
 	}
 }
 
-func (r *watchReader) pass(ctx context.Context, event Change) {
+func (r *watchReader) pass(ctx context.Context, event WatchEvent) {
 	select {
 	case r.events <- event:
 		r.mark = event.Mark

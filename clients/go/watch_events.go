@@ -39,8 +39,8 @@ const (
 	eventProgress EventType = "progress"
 )
 
-// WatchEvent is a change in the directory, or a gap. Its type determines which fields it has.
-// [Change] has further ones.
+// WatchEvent is a change in the directory, or a gap. Its type determines which fields it has. The
+// events in a request to a webhook have the same JSON form.
 type WatchEvent struct {
 	Type EventType `json:"type"`
 	// Mark is the position after this event, for WatchOptions.After.
@@ -60,26 +60,16 @@ type WatchEvent struct {
 	Topic       string          `json:"topic,omitempty"`
 	Meta        json.RawMessage `json:"meta,omitempty"`
 	MetaVersion uint64          `json:"meta_version,omitempty"`
-
-	OldestRevision uint64 `json:"oldest_revision,omitempty"`
-}
-
-// Change is a [WatchEvent] with all further fields of the event. Later releases may add fields. The
-// events in a request to a webhook have the same JSON form.
-type Change struct {
-	WatchEvent
 	// Cause is closed, crashed, cut_off or key_revoked, in the EventGatewayDown of a server.
 	Cause string `json:"cause,omitempty"`
+
+	OldestRevision uint64 `json:"oldest_revision,omitempty"`
 
 	_ namedFields
 }
 
-// namedFields keeps other packages from writing a struct without the names of its fields, so the
-// struct can gain fields.
-type namedFields struct{}
-
 // parseEvent returns false for a line that was cut off, or is not from Switchboard.
-func parseEvent(line []byte) (event Change, ok bool) {
+func parseEvent(line []byte) (event WatchEvent, ok bool) {
 	if json.Unmarshal(line, &event) != nil || event.Type == "" {
 		return event, false
 	}
@@ -93,7 +83,6 @@ func parseEvent(line []byte) (event Change, ok bool) {
 	return event, true
 }
 
-func gapUpTo(oldestRevision uint64) Change {
-	gap := WatchEvent{Type: EventCompacted, Mark: fmt.Sprint(oldestRevision), OldestRevision: oldestRevision}
-	return Change{WatchEvent: gap}
+func gapUpTo(oldestRevision uint64) WatchEvent {
+	return WatchEvent{Type: EventCompacted, Mark: fmt.Sprint(oldestRevision), OldestRevision: oldestRevision}
 }

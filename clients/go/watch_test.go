@@ -61,7 +61,7 @@ func TestAWatchResumesWithinARevision(t *testing.T) {
 	s.reports(resumed, EventUserOffline, user)
 }
 
-func TestAChangeHasTheCauseOfTheEndOfAServer(t *testing.T) {
+func TestAnEventHasTheCauseOfTheEndOfAServer(t *testing.T) {
 	s := begin(t)
 	on := s.server(RegistrySettings{})
 	s.arrive(on, unique("user"))
@@ -69,11 +69,11 @@ func TestAChangeHasTheCauseOfTheEndOfAServer(t *testing.T) {
 	watch := must(s.service.Watch(s.ctx, WatchOptions{Types: []EventType{EventGatewayDown}}))
 
 	s.ok(on.Close(s.ctx))
-	change := must(watch.NextChange(s.ctx))
-	for change.Gateway != name {
-		change = must(watch.NextChange(s.ctx))
+	event := must(watch.Next(s.ctx))
+	for event.Gateway != name {
+		event = must(watch.Next(s.ctx))
 	}
-	s.equal(change.Cause, "closed")
+	s.equal(event.Cause, "closed")
 }
 
 func TestAWatchOutlastsCutAndSilentStreams(t *testing.T) {

@@ -3,8 +3,6 @@
 <module name="Checker">
   <property name="charset" value="UTF-8"/>
   <property name="fileExtensions" value="java"/>
-  <!-- Debian 12 has Checkstyle 8.36, which can't parse a sealed interface. -->
-  <module name="BeforeExecutionExclusionFileFilter"><property name="fileNamePattern" value="CallResult\.java$"/></module>
   <module name="FileLength"><property name="max" value="699"/></module>
   <module name="FileTabCharacter"/>
   <module name="NewlineAtEndOfFile"/>

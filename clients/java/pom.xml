@@ -5,7 +5,7 @@
 
   <groupId>switchboard</groupId>
   <artifactId>switchboard-service</artifactId>
-  <version>0.6.0</version>
+  <version>0.7.0</version>
   <name>Switchboard for Java</name>
   <description>Switchboard for Java: a registry for WebSocket servers, pushes, calls, lookups and tokens</description>
 
@@ -25,14 +25,10 @@
   <properties>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <maven.compiler.release>17</maven.compiler.release>
-    <!-- Any version from 2.14 on works. The offline builds use that of Debian 12. -->
+    <!-- Any version from 2.14 on works. -->
     <jackson.version>2.21.9</jackson.version>
-    <junit.version>5.9.2</junit.version>
-    <surefire.version>3.2.5</surefire.version>
-    <tomcat.version>10.1.60</tomcat.version>
-    <!-- Root of the repository, and folder for the files of one run of the tests. -->
+    <!-- Root of the repository. -->
     <checkout>${project.basedir}/../..</checkout>
-    <scratch>${project.build.directory}</scratch>
   </properties>
 
   <dependencies>
@@ -44,14 +40,14 @@
     <dependency>
       <groupId>org.junit.jupiter</groupId>
       <artifactId>junit-jupiter</artifactId>
-      <version>${junit.version}</version>
+      <version>5.14.5</version>
       <scope>test</scope>
     </dependency>
     <!-- The tests run the example, which is a server on Tomcat. -->
     <dependency>
       <groupId>org.apache.tomcat.embed</groupId>
       <artifactId>tomcat-embed-websocket</artifactId>
-      <version>${tomcat.version}</version>
+      <version>11.0.29</version>
       <scope>test</scope>
     </dependency>
   </dependencies>
@@ -99,18 +95,18 @@
       </plugin>
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
-        <version>${surefire.version}</version>
+        <version>3.5.6</version>
         <configuration>
           <!-- With enableAllMethodRetry, HttpClient repeats a POST by itself. The library must not
                let it repeat a call. The JVM reads the settings for names only at its start. -->
           <argLine>
             -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -Xms16m -Xmx384m -Xlog:disable
             -Djdk.httpclient.enableAllMethodRetry=true
-            "-Djdk.net.hosts.file=${scratch}/hosts" -Dsun.net.inetaddr.ttl=-1
+            "-Djdk.net.hosts.file=${project.build.directory}/hosts" -Dsun.net.inetaddr.ttl=-1
           </argLine>
           <systemPropertyVariables>
             <checkout>${checkout}</checkout>
-            <scratch>${scratch}</scratch>
+            <scratch>${project.build.directory}</scratch>
           </systemPropertyVariables>
           <runOrder>alphabetical</runOrder>
           <trimStackTrace>false</trimStackTrace>
@@ -126,6 +122,30 @@
             </manifestEntries>
           </archive>
         </configuration>
+      </plugin>
+      <plugin>
+        <artifactId>maven-dependency-plugin</artifactId>
+        <version>3.8.1</version>
+      </plugin>
+      <plugin>
+        <artifactId>maven-checkstyle-plugin</artifactId>
+        <version>3.6.0</version>
+        <configuration>
+          <configLocation>${project.basedir}/checkstyle.xml</configLocation>
+          <sourceDirectories>
+            <directory>${project.basedir}/src</directory>
+            <directory>${project.basedir}/conformance</directory>
+            <directory>${checkout}/examples/own-servers/java/src</directory>
+          </sourceDirectories>
+        </configuration>
+        <dependencies>
+          <!-- Later versions need a newer Java than 17. -->
+          <dependency>
+            <groupId>com.puppycrawl.tools</groupId>
+            <artifactId>checkstyle</artifactId>
+            <version>12.3.1</version>
+          </dependency>
+        </dependencies>
       </plugin>
     </plugins>
   </build>

@@ -628,18 +628,18 @@ tests:
   - name: SwitchboardStoreNearlyFull fires above 85 % of the limit
     interval: 1m
     input_series:
-      - series: 'switchboard_store_size_bytes{job="sb", instance="n1"}'
-        values: 80x9 90x10
-      - series: 'switchboard_store_size_max_bytes{job="sb", instance="n1"}'
-        values: 100x20
+      - series: 'switchboard_process_info{job="sb", instance="n1", role="directory", switchboard_cluster="chat", switchboard_cluster_id="a"}'
+        values: 1x20
+      - series: 'switchboard_store_used_ratio{job="sb", instance="n1", engine="embedded"}'
+        values: 0.8x9 0.9x10
     alert_rule_test:
       - {alertname: SwitchboardStoreNearlyFull, eval_time: 9m, exp_alerts: []}
       - alertname: SwitchboardStoreNearlyFull
         eval_time: 16m
         exp_alerts:
-          - exp_labels: {severity: warning, job: sb, instance: n1}
+          - exp_labels: {severity: warning, switchboard_cluster: chat, switchboard_cluster_id: a}
             exp_annotations:
-              summary: The message store of n1 is nearly full.
+              summary: The message store of chat is nearly full.
               runbook: docs/operate/runbook.md#switchboardstorenearlyfull
 
   - name: SwitchboardWebhookFailing fires once for the nodes of a cluster

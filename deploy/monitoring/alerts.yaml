@@ -144,7 +144,7 @@ groups:
 
       # A cluster with a majority, of which no scraped gateway takes clients. If no gateway was among
       # the targets for a day, as with custom gateways, the sessions in the directory decide. Own
-      # servers are no gateways, and need one of ours. Nodes up to 0.4.0 only count all sessions.
+      # servers are no gateways, and need one of ours.
       - alert: SwitchboardNoGateway
         expr: |
           group by (namespace, switchboard_cluster, switchboard_cluster_id) (
@@ -155,7 +155,7 @@ groups:
             last_over_time(switchboard:target:last_seen{role="gateway"}[1d])
             or switchboard_process_info{role="directory"} and on (namespace, job, instance) (
               switchboard_raft_has_quorum == 1 and (
-                (switchboard_gateways_undrained or switchboard_sessions_undrained or switchboard_sessions) == 0
+                switchboard_gateways_undrained == 0
                 or switchboard_carriers_undrained == 0 and max_over_time(switchboard_servers[1d]) > 0
               )
             )
@@ -577,19 +577,15 @@ groups:
           summary: Requests of {{ $labels.instance }} to the message store fail.
           runbook: docs/operate/runbook.md#switchboardstorefailing
 
-      # The part after `or` is for nodes of 0.3.0.
       - alert: SwitchboardStoreNearlyFull
         expr: |
           group by (namespace, switchboard_cluster, switchboard_cluster_id) (
             switchboard_process_info and on (namespace, job, instance) switchboard_store_used_ratio > 0.85
           )
-          or switchboard_store_size_bytes / switchboard_store_size_max_bytes > 0.85
-          unless on (namespace, job, instance) switchboard_store_used_ratio
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: >-
-            The message store of {{ or $labels.instance $labels.switchboard_cluster }} is nearly full.
+          summary: The message store of {{ $labels.switchboard_cluster }} is nearly full.
           runbook: docs/operate/runbook.md#switchboardstorenearlyfull
 
       - alert: SwitchboardStoreEvicts

@@ -2,7 +2,7 @@
 # Series have one sample a minute. All clusters have the same name.
 rule_files: [alerts.yaml]
 tests:
-  - name: A dead standalone is critical beside a living one, and a restart is not
+  - name: A dead `serve` without peers is critical beside a living one, and a restart is not
     interval: 1m
     input_series:
       - series: 'switchboard_process_info{job="sb", instance="s", process="directory/1", role="directory", switchboard_cluster="chat", switchboard_cluster_id="a"}'
@@ -179,7 +179,7 @@ tests:
         values: 1x20
       - series: 'switchboard_ready{job="sb", instance="n1"}'
         values: 1x20
-      - series: 'switchboard_sessions_undrained{job="sb", instance="n1"}'
+      - series: 'switchboard_gateways_undrained{job="sb", instance="n1"}'
         values: 3x20
       - series: 'switchboard_process_info{job="sb", instance="g1", role="gateway", switchboard_cluster="chat", switchboard_cluster_id="a"}'
         values: 1x2 stale
@@ -227,7 +227,7 @@ tests:
               summary: No gateway of chat takes clients.
               runbook: docs/operate/runbook.md#switchboardnogateway
 
-  - name: SwitchboardNoGateway fires for a drained standalone, although its node is ready
+  - name: SwitchboardNoGateway fires for a drained `serve` without peers, although its node is ready
     interval: 1m
     input_series:
       - series: 'switchboard_process_info{job="sb", instance="s", process="directory/1", role="directory", switchboard_cluster="chat", switchboard_cluster_id="a"}'
@@ -251,7 +251,7 @@ tests:
               summary: No gateway of chat takes clients.
               runbook: docs/operate/runbook.md#switchboardnogateway
 
-  - name: SwitchboardNoGateway follows the sessions of a cluster without scraped gateways, also at 0.3.0
+  - name: SwitchboardNoGateway follows the sessions of a cluster without scraped gateways
     interval: 1m
     input_series:
       - series: 'switchboard_process_info{job="sb", instance="n1", role="directory", switchboard_cluster="chat", switchboard_cluster_id="a"}'
@@ -260,13 +260,7 @@ tests:
         values: 1x20
       - series: 'switchboard_sessions{job="sb", instance="n1"}'
         values: 2x20
-      - series: 'switchboard_sessions_undrained{job="sb", instance="n1"}'
-        values: 2x9 0x10
-      - series: 'switchboard_process_info{job="sb", instance="m1", role="directory", switchboard_cluster="chat", switchboard_cluster_id="b"}'
-        values: 1x20
-      - series: 'switchboard_raft_has_quorum{job="sb", instance="m1"}'
-        values: 1x20
-      - series: 'switchboard_sessions{job="sb", instance="m1"}'
+      - series: 'switchboard_gateways_undrained{job="sb", instance="n1"}'
         values: 2x9 0x10
     alert_rule_test:
       - {alertname: SwitchboardNoGateway, eval_time: 9m, exp_alerts: []}
@@ -274,10 +268,6 @@ tests:
         eval_time: 13m
         exp_alerts:
           - exp_labels: {severity: critical, switchboard_cluster: chat, switchboard_cluster_id: a}
-            exp_annotations:
-              summary: No gateway of chat takes clients.
-              runbook: docs/operate/runbook.md#switchboardnogateway
-          - exp_labels: {severity: critical, switchboard_cluster: chat, switchboard_cluster_id: b}
             exp_annotations:
               summary: No gateway of chat takes clients.
               runbook: docs/operate/runbook.md#switchboardnogateway

@@ -3,7 +3,7 @@
 rule_files: [alerts.yaml]
 evaluation_interval: 1h
 tests:
-  - name: A dead standalone stays critical until it returns
+  - name: A dead `serve` without peers stays critical until it returns
     interval: 1h
     input_series:
       - series: 'switchboard_process_info{job="sb", instance="s", process="directory/1", role="directory", switchboard_cluster="chat", switchboard_cluster_id="a"}'
@@ -89,7 +89,7 @@ tests:
         values: 1x760
       - series: 'switchboard_raft_has_quorum{namespace="prod", job="sb", instance="n1"}'
         values: 1x760
-      - series: 'switchboard_sessions_undrained{namespace="prod", job="sb", instance="n1"}'
+      - series: 'switchboard_gateways_undrained{namespace="prod", job="sb", instance="n1"}'
         values: 1 1 0x760
       - series: 'switchboard_process_info{namespace="prod", job="sb", instance="g1", role="gateway", switchboard_cluster="chat", switchboard_cluster_id="a"}'
         values: 1 1 stale
@@ -99,7 +99,7 @@ tests:
         values: 1x760
       - series: 'switchboard_raft_has_quorum{job="sb", instance="n1"}'
         values: 1x760
-      - series: 'switchboard_sessions_undrained{job="sb", instance="n1"}'
+      - series: 'switchboard_gateways_undrained{job="sb", instance="n1"}'
         values: 2 2 1x760
       - series: 'switchboard_process_info{job="sb", instance="g1", role="gateway", switchboard_cluster="chat", switchboard_cluster_id="b"}'
         values: 1 1 stale

@@ -46,7 +46,7 @@ tests:
               runbook: docs/operate/runbook.md#switchboardstoreunavailable
       - {alertname: SwitchboardStoreUnavailable, eval_time: 8m, exp_alerts: []}
 
-  - name: A rolling restart with 30 s for each process raises nothing, and neither does one of a standalone
+  - name: A rolling restart with 30 s for each process raises nothing, and neither does one of `serve` without peers
     interval: 15s
     input_series:
       - series: 'up{job="sb", instance="n1"}'

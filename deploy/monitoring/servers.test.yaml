@@ -51,7 +51,7 @@ tests:
               summary: chat keeps refusing the streams of your servers (not_a_gateway).
               runbook: docs/operate/runbook.md#switchboardstreamsrefused
 
-  - name: A standalone has two processes at one target
+  - name: A process of `serve` has two processes at one target
     interval: 1m
     input_series:
       - series: 'switchboard_process_info{job="sb", instance="s", process="node", role="directory", switchboard_cluster="chat", switchboard_cluster_id="a"}'
@@ -78,7 +78,7 @@ tests:
               summary: Several servers of chat have crashed.
               runbook: docs/operate/runbook.md#switchboardserverscrashing
 
-  - name: Streams stay at a drained gateway, also at one of 0.4.0, until the undrain
+  - name: Streams stay at a drained gateway until the undrain
     interval: 1m
     input_series:
       - series: 'switchboard_gateway_draining{job="sb", instance="g1"}'

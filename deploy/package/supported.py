@@ -1,8 +1,8 @@
 """Usage: python3 deploy/package/supported.py [oldest | newest]
 
 Checks the table "Supported versions" of docs/start/installing.md against the manifests and the
-locked packages of the libraries. With an argument, it also prints that column for .ci/versions, in
-lines of library, name and version.
+locked packages of the libraries, and the versions that the Rust SDK asks for. With an argument, it
+also prints that column for .ci/versions, in lines of library, name and version.
 """
 
 import json
@@ -12,6 +12,8 @@ import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
+
+from oldest_crates import oldest_versions
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = "docs/start/installing.md"
@@ -70,7 +72,7 @@ def locked_versions() -> Iterator[tuple[str, str]]:
         yield path.removeprefix("node_modules/"), package.get("version", "")
     for file in (ROOT / "clients/python").glob("requirements*.txt"):
         yield from re.findall(r"^(\S+)==([\d.]+)", file.read_text().lower(), re.MULTILINE)
-    yield "jackson", find(r"<jackson.version>(\d+\.\d+)", read("clients/java/pom.xml"))
+    yield "jackson", find(r"<jackson.version>([\d.]+)", read("clients/java/pom.xml"))
 
 
 def differences(table: dict[str, Row]) -> Iterator[str]:
@@ -93,6 +95,7 @@ def main(columns: list[str]) -> None:
     if columns not in ([], ["oldest"], ["newest"]):
         sys.exit(__doc__)
 
+    oldest_versions()
     table = read_table()
     if findings := [f"{PAGE}: {difference}" for difference in differences(table)]:
         sys.exit("\n".join(findings))

@@ -1,18 +1,16 @@
 /** WebSocket server whose users Switchboard finds, whichever server they are connected to. */
 import { createServer } from 'node:http';
-import { randomUUID } from 'node:crypto';
-import { json } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Registry } from 'switchboard-service';
 import { WebSocketServer } from 'ws';
 
 const {
-  SWITCHBOARD_API = 'http://127.0.0.1:8101',
+  SWITCHBOARD_APIS = 'http://127.0.0.1:8101,http://127.0.0.1:8102',
   SWITCHBOARD_KEY,
   NAME = 'chat-1',
   HOST = '127.0.0.1',
   PORT = '8000',
-  LEASE_MS = '3000',
+  LEASE_MS = '10000',
   PING_MS = '30000',
   WRITE_MS = '10000',
 } = process.env;
@@ -23,34 +21,18 @@ const USER_BYTES_MAX = 255;
 /** Time over which a stopping server sends its clients away, so that they reconnect in turn. */
 const DRAIN_MS = 2000;
 
-// Clients use the same port, so only Switchboard knows this path.
-const deliverPath = `/${randomUUID()}`;
-
-const server = createServer(async (request, response) => {
-  if (request.method !== 'POST' || request.url !== deliverPath) {
-    response.writeHead(404).end();
-    return;
-  }
-
-  try {
-    const answer = await registry.deliver(await json(request));
-    response.writeHead(200, { 'Content-Type': 'application/json' }).end(JSON.stringify(answer));
-  } catch (error) {
-    response.writeHead(500).end(String(error));
-  }
-});
-
+const server = createServer((_, response) => void response.writeHead(404).end());
 await new Promise((resolve) => server.listen(Number(PORT), HOST, () => resolve(undefined)));
 const address = /** @type {import('node:net').AddressInfo} */ (server.address());
-const base = `${HOST}:${address.port}`;
+
 const registry = new Registry({
-  apis: SWITCHBOARD_API,
+  apis: SWITCHBOARD_APIS,
   key: SWITCHBOARD_KEY,
   gateway: NAME,
-  deliverUrl: `http://${base}${deliverPath}`,
   leaseMs: Number(LEASE_MS),
   onDrain: sendAway,
 });
+registry.start();
 
 let stopping = false;
 const sockets = new WebSocketServer({
@@ -132,4 +114,4 @@ async function stop() {
   process.exit();
 }
 
-console.log(JSON.stringify({ url: `ws://${base}/ws` }));
+console.log(JSON.stringify({ url: `ws://${HOST}:${address.port}/ws` }));

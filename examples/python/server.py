@@ -5,7 +5,6 @@ import json
 import os
 import signal
 import socket
-import uuid
 
 from aiohttp import WSCloseCode, web
 from switchboard_service import Registry
@@ -13,10 +12,10 @@ from switchboard_service import Registry
 NAME = os.environ.get("NAME", "chat-1")
 HOST = os.environ.get("HOST", "127.0.0.1")
 PORT = int(os.environ.get("PORT", "8000"))
-LEASE_MS = int(os.environ.get("LEASE_MS", "3000"))
+LEASE_MS = int(os.environ.get("LEASE_MS", "10000"))
 PING_MS = int(os.environ.get("PING_MS", "30000"))
 WRITE_MS = int(os.environ.get("WRITE_MS", "10000"))
-APIS = os.environ.get("SWITCHBOARD_API", "http://127.0.0.1:8101")
+APIS = os.environ.get("SWITCHBOARD_APIS", "http://127.0.0.1:8101,http://127.0.0.1:8102")
 KEY = os.environ.get("SWITCHBOARD_KEY")
 
 USER_BYTES_MAX = 255
@@ -24,12 +23,6 @@ USER_BYTES_MAX = 255
 
 DRAIN = 2.0
 """Time over which a stopping server sends its clients away, so that they reconnect in turn."""
-
-BODY_BYTES_MAX = 4 << 20
-"""Most bytes of a request. Switchboard pushes at most 3 MiB."""
-
-# Clients use the same port, so only Switchboard knows this path.
-DELIVER_PATH = f"/{uuid.uuid4()}"
 
 
 class Client:
@@ -70,10 +63,6 @@ class Server:
         self.registry = registry
         self.clients: set[Client] = set()
         self.stopping = False
-
-    async def deliver(self, request: web.Request) -> web.Response:
-        """Takes pushes from Switchboard."""
-        return web.json_response(await self.registry.deliver(await request.json()))
 
     async def chat(self, request: web.Request) -> web.StreamResponse:
         """Serves one client."""
@@ -128,11 +117,12 @@ async def main() -> None:
     """Serves until SIGTERM or Ctrl-C."""
     listener = socket.create_server((HOST, PORT), backlog=1024)
     base = f"{HOST}:{listener.getsockname()[1]}"
-    registry = Registry(APIS, key=KEY, gateway=NAME, deliver_url=f"http://{base}{DELIVER_PATH}", lease=LEASE_MS / 1000)
+    registry = Registry(APIS, key=KEY, gateway=NAME, lease=LEASE_MS / 1000)
+    registry.start()
     server = Server(registry)
 
-    application = web.Application(client_max_size=BODY_BYTES_MAX)
-    application.add_routes([web.get("/ws", server.chat), web.post(DELIVER_PATH, server.deliver)])
+    application = web.Application()
+    application.add_routes([web.get("/ws", server.chat)])
     runner = web.AppRunner(application, shutdown_timeout=DRAIN)
     await runner.setup()
     await web.SockSite(runner, listener).start()

@@ -78,8 +78,7 @@ struct Test {
     /// Seed of all random choices. Default: a new one for each run.
     #[arg(long)]
     seed: Option<u64>,
-    /// Border below which terms, revisions and serials start. Default: chosen by the seed, and
-    /// `new` with `--previous`.
+    /// Border below which terms, revisions and serials start. Default: chosen by the seed.
     #[arg(long)]
     age: Option<Age>,
     /// Limits to shrink. Default: `drawn`, and `usual` with `--previous`.
@@ -102,14 +101,13 @@ struct Test {
     /// Number of gateways.
     #[arg(long, default_value_t = 3)]
     gateways: u64,
-    /// Number of servers with session streams. Default: chosen by the workload, and 0 with
-    /// `--previous`.
-    #[arg(long, conflicts_with = "previous")]
+    /// Number of servers with session streams. Default: chosen by the workload.
+    #[arg(long)]
     servers: Option<u64>,
     /// Switchboard program. Default: the one beside this program, after a build with cargo.
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// Another version of Switchboard, for faults that upgrade and downgrade processes.
+    /// Program of the last release, for faults that upgrade and downgrade processes.
     #[arg(long)]
     previous: Option<PathBuf>,
     /// Network between the processes. Default: namespaces if this machine supports them.
@@ -223,11 +221,8 @@ fn exit(done: Result<u8, HarnessError>) -> ExitCode {
 
 /// Runs the workloads one after the other and returns the worst verdict.
 fn test_all(arguments: &Test) -> Result<Verdict, HarnessError> {
-    let (mut workloads, faults) = (workloads(&arguments.workload)?, faults(arguments, None)?);
-    if arguments.workload == "all" && arguments.previous.is_some() {
-        // Earlier releases carry no session streams.
-        workloads.retain(|workload| workload.name != "streams");
-    }
+    let workloads = workloads(&arguments.workload)?;
+    let faults = faults(arguments, None)?;
     if arguments.store.is_some() && workloads.len() > 1 {
         return Err(HarnessError(
             "--store is the folder of one run, and several workloads are asked for".to_owned(),
@@ -263,12 +258,7 @@ fn test(arguments: &Test, workload: Workload, binary: PathBuf) -> Result<Results
         previous: arguments.previous.clone(),
         lease: arguments.lease,
         network: arguments.network.unwrap_or_else(Network::best),
-        // Earlier releases have faults with large terms.
-        age: arguments.age.unwrap_or(if arguments.previous.is_some() {
-            Age::New
-        } else {
-            Age::of_seed(seed)
-        }),
+        age: arguments.age.unwrap_or(Age::of_seed(seed)),
         seed,
         short: arguments.short,
         ..Plan::of(binary)
@@ -278,13 +268,7 @@ fn test(arguments: &Test, workload: Workload, binary: PathBuf) -> Result<Results
         // The checkers need the ids of the nodes, which only prepared data directories fix.
         plan.age = Age::Bits7;
     }
-    plan.servers = arguments
-        .servers
-        .unwrap_or(if arguments.previous.is_some() {
-            0
-        } else {
-            plan.servers
-        });
+    plan.servers = arguments.servers.unwrap_or(plan.servers);
     let shrinking = if arguments.previous.is_some() {
         Shrinking::Usual
     } else {

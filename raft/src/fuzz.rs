@@ -15,9 +15,8 @@ use crate::data_dir::identity::Identity;
 use crate::membership_version::MembershipVersion;
 use crate::net::discovery::Announcement;
 use crate::net::frame::{
-    self, Answer, AppendAnswer, AppendMessage, FollowerAnswer, FoundingMessage, Greeting, Hello,
-    JoinMessage, LoadingAnswer, Message, ReadMessage, Request, SnapshotAnswer, SnapshotHead,
-    VoteMessage,
+    self, Answer, AppendAnswer, AppendMessage, FoundingMessage, Greeting, Hello, JoinMessage,
+    Message, ReadMessage, Request, SnapshotAnswer, SnapshotHead, VoteMessage,
 };
 use crate::settings::Limits;
 use crate::{log, snapshot};
@@ -56,23 +55,19 @@ pub fn raft_frames(data: &[u8]) {
 fn is_message(kind: u8, frame: &[u8]) -> bool {
     match kind {
         0 => {
-            let Ok(hello) = Hello::decode(frame) else {
+            let Ok((hello, version)) = Hello::decode(frame) else {
                 return false;
             };
             assert_eq!(
                 Hello::decode(&hello.encode()),
-                Ok(hello),
+                Ok((hello, version)),
                 "a hello reads back as itself"
             );
             true
         }
         1 => reads_back::<Greeting>(frame),
         2 => reads_back::<AppendMessage>(frame),
-        3 => {
-            reads_back::<AppendAnswer>(frame)
-                || reads_back::<LoadingAnswer>(frame)
-                || reads_back::<FollowerAnswer>(frame)
-        }
+        3 => reads_back::<AppendAnswer>(frame),
         4 => reads_back::<Request<VoteMessage>>(frame),
         5 => reads_back::<Answer<VoteMessage>>(frame),
         6 => reads_back::<Answer<ReadMessage>>(frame) || reads_back::<Request<ReadMessage>>(frame),

@@ -23,9 +23,9 @@ use crate::member_history::MemberHistory;
 use crate::membership_version::{Generation, MembershipVersion};
 use crate::net::discovery::{Admission, Announcement, DiscoveryAnswer};
 use crate::net::frame::{
-    AppendAnswer, AppendMessage, FollowerAnswer, FoundingAnswer, FoundingMessage, Greeting, Hello,
-    JoinAnswer, LoadingAnswer, Purpose, ReadAnswer, ReadMessage, Refusal, SnapshotAnswer,
-    SnapshotHead, VoteAnswer, VoteMessage,
+    AppendAnswer, AppendMessage, FoundingAnswer, FoundingMessage, Greeting, Hello, JoinAnswer,
+    Purpose, ReadAnswer, ReadMessage, Refusal, SnapshotAnswer, SnapshotHead, VoteAnswer,
+    VoteMessage,
 };
 use crate::settings::{Addresses, Formats, LogEngine};
 use crate::snapshot::{BlockReader, BlockWriter, Head};
@@ -130,6 +130,21 @@ fn greetings_keep_their_form() {
         Purpose::Founding,
         Purpose::Join,
     ];
+    let generation = Generation::of(&head().history, &head().meta.last_membership);
+    let generation = Generation {
+        added: 5,
+        removed: 1,
+        ..generation
+    };
+    let membership = MembershipVersion {
+        node: 1,
+        cluster_id: 1001,
+        generation,
+        applied_at: 302,
+        logged_at: 305,
+        second_leader: Some((7, 2)),
+    };
+
     let hello = |purpose| Hello {
         cluster: "prod".to_owned(),
         from: 1,
@@ -137,19 +152,20 @@ fn greetings_keep_their_form() {
         to: 2,
         to_nonce: 1002,
         purpose,
-        speaks: (1, 1),
+        speaks: (1, 5),
         formats: Formats {
             oldest: 1,
             newest: 2,
             writes: 1,
         },
-        membership: None,
+        membership,
     };
     let hellos: Vec<u8> = purposes
         .iter()
         .flat_map(|purpose| hello(*purpose).encode())
         .collect();
-    fixture::check(&at("hello-2.hex"), &hellos);
+    fixture::check(&at("hello-5.hex"), &hellos);
+    assert_eq!(Hello::decode(&hellos), Ok((hello(Purpose::Append), 5)));
 
     let refusals = [
         Refusal::Garbage,
@@ -187,28 +203,6 @@ fn greetings_keep_their_form() {
         }],
     );
 
-    let generation = Generation::of(&head().history, &head().meta.last_membership);
-    let generation = Generation {
-        added: 5,
-        removed: 1,
-        ..generation
-    };
-    let membership = MembershipVersion {
-        node: 1,
-        cluster_id: 1001,
-        generation,
-        applied_at: 302,
-        logged_at: 305,
-        second_leader: Some((7, 2)),
-    };
-
-    let later = Hello {
-        speaks: (1, 3),
-        membership: Some(membership),
-        ..hello(Purpose::Append)
-    };
-    fixture::check(&at("hello-3.hex"), &later.encode());
-    assert_eq!(Hello::decode(&later.encode()), Ok(later));
     check("membership-version-3.hex", &[membership]);
     check(
         "greeting-3.hex",
@@ -218,7 +212,7 @@ fn greetings_keep_their_form() {
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a list of cases")]
-fn messages_of_version_1_keep_their_form() {
+fn messages_keep_their_form() {
     let vote = Vote {
         leader_id: LeaderId {
             term: 7,
@@ -237,35 +231,21 @@ fn messages_of_version_1_keep_their_form() {
         &[AppendMessage::Ping, AppendMessage::Append(5, append)],
     );
 
-    let answer = |number, short, result| AppendAnswer {
-        number,
-        short,
-        result,
+    let conflict = AppendError::Conflict {
+        log_id: log_id(300),
+        hint: None,
     };
     let answers = [
-        answer(5, None, Ok(Some(log_id(302)))),
-        answer(
-            6,
-            Some(space()),
-            Err(AppendError::Conflict {
-                log_id: log_id(300),
-                hint: None,
-            }),
-        ),
-        answer(7, None, Err(AppendError::HigherVote(vote))),
+        (5, None, Ok(Some(log_id(302))), Stall::Disk),
+        (6, Some(space()), Err(conflict), Stall::Apply),
+        (7, None, Err(AppendError::HigherVote(vote)), Stall::Requests),
     ];
-    check("append-answer-1.hex", &answers);
-
-    let answers = answers.map(|append| LoadingAnswer {
-        loading: append.result.is_ok(),
-        append,
-    });
-    check("append-answer-4.hex", &answers);
-
-    let mut stalls = [Stall::Disk, Stall::Apply, Stall::Requests].into_iter();
-    let answers = answers.map(|answer| FollowerAnswer {
-        stall: stalls.next(),
-        ..answer.into()
+    let answers = answers.map(|(number, short, result, stall)| AppendAnswer {
+        number,
+        short,
+        loading: result.is_ok(),
+        result,
+        stall: Some(stall),
     });
     check("append-answer-5.hex", &answers);
 

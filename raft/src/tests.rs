@@ -31,7 +31,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
 use crate::entry::{LogId, TypeConfig, Vote};
-use crate::net::frame::{self, AppendMessage, FollowerAnswer, Purpose};
+use crate::net::frame::{self, AppendAnswer, AppendMessage, Purpose};
 use crate::net::link::{Destination, Link};
 use crate::{
     Addresses, ChangeError, Connect, FrozenState, NodeId, PREAMBLE, ProposeError, Raft, Settings,
@@ -283,7 +283,7 @@ async fn a_member_that_votes_for_another_one_confirms_its_leader_no_more() {
         .unwrap()
         .unwrap()
         .unwrap();
-    let late = frame::decode::<FollowerAnswer>(&late).unwrap().append;
+    let late = frame::decode::<AppendAnswer>(&late).unwrap();
     assert!(
         matches!(late.result, Err(AppendError::HigherVote(_))),
         "{:?}",
@@ -306,9 +306,7 @@ async fn ask(
     let frame = timeout(scaled(Duration::from_secs(2)), link.wire.next())
         .await
         .ok()?;
-    let answer = frame::decode::<FollowerAnswer>(&frame?.unwrap())
-        .unwrap()
-        .append;
+    let answer = frame::decode::<AppendAnswer>(&frame?.unwrap()).unwrap();
     assert_eq!(answer.number, number);
     Some(answer.result)
 }

@@ -12,7 +12,7 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::{AuditRecord, scope};
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::{clock, log_queue};
-use switchboard_wire::bodies::{Applied, ErrorCode};
+use switchboard_wire::http::{Applied, ErrorCode};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::oneshot;

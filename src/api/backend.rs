@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures_util::Stream;
-use futures_util::future::{BoxFuture, ready};
+use futures_util::future::BoxFuture;
 use switchboard_directory::pattern::Pattern;
 use switchboard_directory::{
     ApiKey, Apps, Directory, Epoch, KeyHash, MemberRules, Members, Revision, Session, Topic, scope,
@@ -19,9 +19,9 @@ use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{
     CallRequest, CallResult, OnResults, PushRequest, PushResult, PushTally, SearchResult, Sequence,
 };
-use switchboard_wire::bodies::{Info, OfflineCauses, SnapshotTaken, StateHash};
-use switchboard_wire::delivery::Batch;
+use switchboard_wire::delivery::SmallList;
 use switchboard_wire::detached::ExplicitEnd;
+use switchboard_wire::http::{Info, OfflineCauses, SnapshotTaken, StateHash};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, MissedPushes, Who};
 use switchboard_wire::process_report::ProcessReport;
 use switchboard_wire::request::DirectoryRequest;
@@ -34,7 +34,6 @@ pub type OfflineUsers = AtRevision<Vec<OfflineUser>>;
 
 /// User of a lookup who is offline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct OfflineUser {
     /// Position among the users of the lookup.
     pub position: usize,
@@ -42,10 +41,13 @@ pub struct OfflineUser {
     pub last_seen: Option<u64>,
 }
 
-/// Operations that the HTTP API needs. Directory nodes and gateways implement them.
-pub trait Backend: Send + Sync + 'static {
-    /// The process's view of the directory.
-    fn view(&self) -> &dyn View;
+/// Process behind the HTTP API: a directory node or a gateway. Both have all operations of this
+/// trait and of its three parts.
+pub trait Backend:
+    AccessBackend + DirectoryBackend + DeliveryBackend + Send + Sync + 'static
+{
+    /// Operations that only the role of this process has.
+    fn role(&self) -> BackendRole<'_>;
 
     /// Facts about the process.
     fn info(&self) -> Info;
@@ -53,24 +55,8 @@ pub trait Backend: Send + Sync + 'static {
     /// Whether the process is ready for traffic. The error is a sentence with the reason.
     fn ready(&self) -> Result<(), String>;
 
-    /// Warning for operators about a process that is ready, as a sentence.
-    fn warning(&self) -> Option<String> {
-        None
-    }
-
     /// State of the process for the diagnosis of the cluster.
-    fn report(&self) -> ProcessReport {
-        ProcessReport {
-            unready: self.ready().err(),
-            ..ProcessReport::default()
-        }
-    }
-
-    /// Version of the protocol that the gateway of a session speaks, while a link for
-    /// [queries](Self::ask_gateway) is open.
-    fn protocol_of(&self, _session: &Session) -> Option<u8> {
-        None
-    }
+    fn report(&self) -> ProcessReport;
 
     /// Reason why the process must not answer for the cluster, as a sentence.
     fn shut_out(&self) -> Option<String>;
@@ -78,22 +64,44 @@ pub trait Backend: Send + Sync + 'static {
     /// Progress of a process that loads the state of a directory node, as a sentence.
     fn loading(&self) -> Option<String>;
 
+    /// Clients for the APIs of directory nodes, if this process has any.
+    fn nodes(&self) -> Option<&crate::nodes::NodeClients>;
+}
+
+/// Role of a process, with the operations that only this role has.
+#[derive(Clone, Copy)]
+pub enum BackendRole<'a> {
+    /// The process is a directory node.
+    Node(&'a dyn NodeRole),
+    /// The process is a gateway.
+    Gateway(&'a dyn GatewayRole),
+}
+
+impl<'a> BackendRole<'a> {
+    /// Operations of a directory node; `None` for a gateway.
+    pub fn node(self) -> Option<&'a dyn NodeRole> {
+        match self {
+            Self::Node(node) => Some(node),
+            Self::Gateway(_) => None,
+        }
+    }
+
+    /// Operations of a gateway; `None` for a directory node.
+    pub fn gateway(self) -> Option<&'a dyn GatewayRole> {
+        match self {
+            Self::Node(_) => None,
+            Self::Gateway(gateway) => Some(gateway),
+        }
+    }
+}
+
+/// Keys and apps, which decide what a caller may do.
+pub trait AccessBackend {
     /// Key of a service, as this process knows it. Also works without a majority of the directory.
     ///
     /// # Errors
     /// A sentence that says why the process does not know the keys yet.
     fn key(&self, hash: &KeyHash) -> Result<Option<Arc<ApiKey>>, String>;
-
-    /// Key on the disk of a node that has not reached a majority since its start, and can't. The
-    /// key may have been revoked since.
-    fn stored_key(&self, _hash: &KeyHash) -> Option<Arc<ApiKey>> {
-        None
-    }
-
-    /// Name of a revoked key, if this process remembers it. It is for operators, not for callers.
-    fn revoked_key(&self, _hash: &KeyHash) -> Option<Arc<str>> {
-        None
-    }
 
     /// All keys of services, ordered by name.
     ///
@@ -101,35 +109,66 @@ pub trait Backend: Send + Sync + 'static {
     /// As for [`Self::key`].
     fn keys(&self) -> Result<Vec<Arc<ApiKey>>, String>;
 
-    /// All apps with their plain secrets, at least as new as [`Self::view`]. So an app is certainly
+    /// All apps with their plain secrets, at least as new as the view. So an app is certainly
     /// missing only after [`View::linearize`].
     fn apps(&self) -> Apps;
 
     /// Subscription to the changes of [`Self::keys`] and [`Self::apps`]. It reports a change before
-    /// [`Self::view`] shows anything later.
+    /// the view shows anything later.
     fn access_changes(&self) -> watch::Receiver<()>;
 
-    /// Member rules of all apps, at least as new as [`Self::view`].
-    fn member_rules(&self) -> Arc<MemberRules> {
-        Arc::default()
-    }
-
-    /// Clients for the APIs of directory nodes, if this process has any.
-    fn nodes(&self) -> Option<&crate::nodes::NodeClients> {
-        None
-    }
-
     /// Whether the cluster has or had an app, as far as this process knows.
-    fn has_had_apps(&self) -> bool {
-        !self.apps().is_empty()
-    }
+    fn has_had_apps(&self) -> bool;
+}
+
+/// Reads and changes of the directory.
+pub trait DirectoryBackend {
+    /// The process's view of the directory.
+    fn view(&self) -> &dyn View;
 
     /// Sends a request to the directory: to this node if it is the leader, otherwise to the current
     /// leader. Changes of the leader are followed until the request is no longer useful.
     fn ask(&self, request: DirectoryRequest) -> BoxFuture<'_, Result<Answer, Failure>>;
 
+    /// Member rules of all apps, at least as new as [`Self::view`].
+    fn member_rules(&self) -> Arc<MemberRules>;
+
+    /// Opens a feed of changes.
+    fn feed(&self, request: FeedRequest) -> BoxFuture<'_, Result<Feed, FeedError>>;
+
+    /// Retained changes of a user, at least up to `revision`, which [`Self::view`] has reached
+    /// already.
+    fn history<'a>(
+        &'a self,
+        user: &'a str,
+        revision: Revision,
+    ) -> BoxFuture<'a, Result<History, FeedError>>;
+
+    /// Time of the last connection of each user, in milliseconds since 1970. All of these users are
+    /// offline at `revision`.
+    ///
+    /// `None` if the time is no longer retained, or if another process would have to be asked
+    /// although `alone` is set.
+    fn last_seen<'a>(
+        &'a self,
+        users: &'a [&'a str],
+        revision: Revision,
+        alone: bool,
+    ) -> BoxFuture<'a, Vec<Option<u64>>>;
+
+    /// Members of at least these presence channels, as new as [`Self::view`]. `None` if this
+    /// process does not hold them, and no node answers.
+    fn members<'a>(&'a self, topics: &'a [Arc<str>]) -> BoxFuture<'a, Option<Members>>;
+
+    /// Names of all topics with this prefix and with subscribers, as new as [`Self::view`]. `None`
+    /// if this process does not hold all topics.
+    fn occupied(&self, prefix: &str) -> Option<Vec<Arc<str>>>;
+}
+
+/// Pushes, calls and queries to gateways.
+pub trait DeliveryBackend {
     /// Delivers pushes in order, and returns a result for each.
-    fn push<'a>(&'a self, requests: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>>;
+    fn push<'a>(&'a self, requests: &'a [PushRequest]) -> BoxFuture<'a, SmallList<PushResult>>;
 
     /// Carries out the pushes of a sequence, until it is idle.
     fn push_sequence<'a>(
@@ -149,89 +188,16 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Asks the gateways for detached clients that [`View::former_connections`] may lack. A caller
     /// reads that memory first.
-    fn search_detached<'a>(&'a self, _who: &'a Who) -> BoxFuture<'a, SearchResult> {
-        Box::pin(ready(SearchResult::default()))
-    }
+    fn search_detached<'a>(&'a self, who: &'a Who) -> BoxFuture<'a, SearchResult>;
 
     /// Ends the memberships of the detached clients that these ends concern, at their gateways.
-    fn report_explicit_ends<'a>(&'a self, _ends: &'a [ExplicitEnd]) -> BoxFuture<'a, ()> {
-        Box::pin(ready(()))
-    }
-
-    /// Whether this node has a restored state, to which gateways and servers may still return.
-    fn awaits_processes(&self) -> bool {
-        false
-    }
+    fn report_explicit_ends<'a>(&'a self, ends: &'a [ExplicitEnd]) -> BoxFuture<'a, ()>;
 
     /// Store of the messages that rules cover.
     fn store(&self) -> &dyn MessageStore;
 
-    /// Session streams of this process. Only gateways carry them.
-    fn carrier(&self) -> Option<&Arc<Carrier>> {
-        None
-    }
-
     /// Results of the recent pushes of this process.
     fn pushes(&self) -> &PushTally;
-
-    /// Opens a feed of changes.
-    fn feed(&self, request: FeedRequest) -> BoxFuture<'_, Result<Feed, FeedError>>;
-
-    /// Retained changes of a user, at least up to `revision`, which [`Backend::view`] has reached
-    /// already.
-    fn history<'a>(
-        &'a self,
-        user: &'a str,
-        revision: Revision,
-    ) -> BoxFuture<'a, Result<History, FeedError>>;
-
-    /// Asks the next linearizable read of the view which of these users are offline, and since
-    /// when. The answer arrives before that read ends, or never. `None` if nothing is asked.
-    fn offline_at_next_read(&self, _users: &[Arc<str>]) -> Option<oneshot::Receiver<OfflineUsers>> {
-        None
-    }
-
-    /// Time of the last connection of each user, in milliseconds since 1970. All of these users are
-    /// offline at `revision`.
-    ///
-    /// `None` if the time is no longer retained, or if another process would have to be asked
-    /// although `alone` is set.
-    fn last_seen<'a>(
-        &'a self,
-        users: &'a [&'a str],
-        revision: Revision,
-        alone: bool,
-    ) -> BoxFuture<'a, Vec<Option<u64>>>;
-
-    /// Forwards a read to a directory node and returns its answer unchanged. Used by processes that
-    /// lack the data; a directory node always has them.
-    fn pass_on<'a>(
-        &'a self,
-        _path: &'a str,
-    ) -> BoxFuture<'a, Result<ForwardedResponse, FeedError>> {
-        Box::pin(ready(Err(FeedError::Unavailable(
-            "this process answers itself".to_owned(),
-        ))))
-    }
-
-    /// Copy of the current state, including topics and bans. Only directory nodes have it.
-    fn state(&self) -> Option<Directory> {
-        None
-    }
-
-    /// Members of at least these presence channels, as new as [`Self::view`]. `None` if this
-    /// process does not hold them, and no node answers.
-    fn members<'a>(&'a self, _topics: &'a [Arc<str>]) -> BoxFuture<'a, Option<Members>> {
-        let members = self.state().map(|state| state.members().clone());
-        Box::pin(ready(Some(members.unwrap_or_default())))
-    }
-
-    /// Names of all topics with this prefix and with subscribers, as new as [`Self::view`]. `None`
-    /// if this process does not hold all topics.
-    fn occupied(&self, prefix: &str) -> Option<Vec<Arc<str>>> {
-        self.state()
-            .map(|state| state.topics(prefix).map(|topic| topic.topic).collect())
-    }
 
     /// Sends a request about its own connections to a gateway. `None` if the gateway is unreachable
     /// or does not answer in time; it may have carried out the request.
@@ -242,30 +208,54 @@ pub trait Backend: Send + Sync + 'static {
         ask: GatewayAsk,
         within: Duration,
     ) -> BoxFuture<'a, Option<GatewayAnswer>>;
+}
 
-    /// Topics with subscribers on the most gateways. Only directory nodes know all topics.
+/// Operations of a directory node, which holds the whole state.
+pub trait NodeRole: Sync {
+    /// Copy of the current state, including topics and bans.
+    fn state(&self) -> Directory;
+
+    /// Warning for operators about a process that is ready, as a sentence.
+    fn warning(&self) -> Option<String>;
+
+    /// Key on the disk of a node that has not reached a majority since its start, and can't. The
+    /// key may have been revoked since.
+    fn stored_key(&self, hash: &KeyHash) -> Option<Arc<ApiKey>>;
+
+    /// Whether this node has a restored state, to which gateways and servers may still return.
+    fn awaits_processes(&self) -> bool;
+
+    /// Topics with subscribers on the most gateways.
     fn topics(
         &self,
-        _ask: TopicsRequest,
-    ) -> BoxFuture<'_, Result<AtRevision<Vec<Topic>>, StateError>> {
-        Box::pin(ready(Err(StateError::NotHere)))
-    }
+        ask: TopicsRequest,
+    ) -> BoxFuture<'_, Result<AtRevision<Vec<Topic>>, StateError>>;
 
-    /// Computes the hash of the state. Only directory nodes have a state.
-    fn hash(&self, _ask: StateHashRequest) -> BoxFuture<'_, Result<StateHash, StateError>> {
-        Box::pin(ready(Err(StateError::NotHere)))
-    }
+    /// Computes the hash of the state.
+    fn hash(&self, ask: StateHashRequest) -> BoxFuture<'_, Result<StateHash, StateError>>;
 
     /// Takes a snapshot of the state, so that the log can be truncated.
-    fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotTaken, StateError>> {
-        Box::pin(ready(Err(StateError::NotHere)))
-    }
+    fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotTaken, StateError>>;
 
     /// Opens a backup: a copy of the state at one revision, which includes every change
     /// acknowledged before the call.
-    fn backup(&self) -> BoxFuture<'_, Result<Backup, StateError>> {
-        Box::pin(ready(Err(StateError::NotHere)))
-    }
+    fn backup(&self) -> BoxFuture<'_, Result<Backup, StateError>>;
+}
+
+/// Operations of a gateway, which holds sockets and a replica.
+pub trait GatewayRole: Sync {
+    /// Session streams of this process.
+    fn carrier(&self) -> &Arc<Carrier>;
+
+    /// Name of a revoked key, if this process remembers it. It is for operators, not for callers.
+    fn revoked_key(&self, hash: &KeyHash) -> Option<Arc<str>>;
+
+    /// Forwards a read to a directory node and returns its answer unchanged.
+    fn pass_on<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<ForwardedResponse, FeedError>>;
+
+    /// Asks the next linearizable read of the view which of these users are offline, and since
+    /// when. The answer arrives before that read ends, or never. `None` if nothing is asked.
+    fn offline_at_next_read(&self, users: &[Arc<str>]) -> Option<oneshot::Receiver<OfflineUsers>>;
 }
 
 /// Options of a state hash.
@@ -416,8 +406,8 @@ pub struct History {
     pub lines: Vec<Bytes>,
     /// Start of the history. It contains every change after this revision, and none up to it.
     pub oldest_revision: Revision,
-    /// Ban, logout and last end; `None` from a node of a release without them.
-    pub causes: Option<OfflineCauses>,
+    /// Ban, logout and last end.
+    pub causes: OfflineCauses,
 }
 
 /// Reason why a feed can't be opened, or why a history or a forwarded read failed.

@@ -1,22 +1,25 @@
 //! State of all handlers, and their requests to the directory.
 
 use std::ops::Deref;
-use std::sync::atomic::AtomicU8;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Directory, KeyHash};
+use switchboard_push::carrier::Carrier;
 use switchboard_push::carrier::StreamRefusals;
 use switchboard_push::shares;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::task_set::TaskSet;
-use switchboard_wire::bodies::{Applied, ErrorCode};
+use switchboard_wire::http::{Applied, ErrorCode};
 use switchboard_wire::peer::{Answer, Failure};
 use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::Semaphore;
 
+use crate::backend::{
+    BackendRole, FeedError, ForwardedResponse, GatewayRole, NodeRole, StateError,
+};
 use crate::request_metrics::RequestMetrics;
 use crate::{ApiLimits, Backend, Error, telemetry, token_bucket};
 
@@ -89,8 +92,6 @@ pub(crate) struct ApiState {
     pub(crate) stream_refusals: Arc<StreamRefusals>,
     /// Limits the log lines about failed pushes of goim's services.
     pub(crate) goim_failures: Arc<LogThrottle>,
-    /// Format that the state is known to have at least.
-    pub(crate) known_format: AtomicU8,
     /// OpenAPI description, made at the first request.
     pub(crate) description: OnceLock<Bytes>,
 }
@@ -101,7 +102,9 @@ impl Api {
         let process = telemetry::process_name(&info.role, &info.id);
         telemetry::start_counters(&process);
         let stream_refusals = backend
-            .carrier()
+            .role()
+            .gateway()
+            .map(GatewayRole::carrier)
             .map(|carrier| Arc::clone(&carrier.refusals));
 
         Self(Arc::new(ApiState {
@@ -124,7 +127,6 @@ impl Api {
             audit: Arc::new(AuditLog::new(&info.role, &info.id)),
             stream_refusals: stream_refusals.unwrap_or_default(),
             goim_failures: Arc::default(),
-            known_format: AtomicU8::new(0),
             description: OnceLock::new(),
         }))
     }
@@ -168,14 +170,33 @@ impl Api {
 
     /// Whether this process holds the complete state. A gateway's replica is not complete.
     pub(crate) fn holds_state(&self) -> bool {
-        self.backend.state().is_some()
+        self.backend.role().node().is_some()
+    }
+
+    /// Operations of a directory node.
+    pub(crate) fn node(&self) -> Result<&dyn NodeRole, StateError> {
+        self.backend.role().node().ok_or(StateError::NotHere)
+    }
+
+    /// Session streams of this process, if it is a gateway.
+    pub(crate) fn carrier(&self) -> Option<&Arc<Carrier>> {
+        self.backend.role().gateway().map(GatewayRole::carrier)
+    }
+
+    /// Forwards a read to a directory node, and returns its answer unchanged.
+    pub(crate) async fn forward(&self, path: &str) -> Result<ForwardedResponse, FeedError> {
+        match self.backend.role() {
+            BackendRole::Gateway(gateway) => gateway.pass_on(path).await,
+            BackendRole::Node(_) => Err(FeedError::Unavailable(
+                "this process answers itself".to_owned(),
+            )),
+        }
     }
 
     /// Copy of the state, in a process that holds it.
     pub(crate) fn state(&self) -> Directory {
-        self.backend
-            .state()
-            .expect("a process that holds the state goes on to")
+        let node = self.node().expect("the caller has checked the role");
+        node.state()
     }
 
     /// API address of the leader that a failure names.

@@ -2,11 +2,11 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use switchboard_directory::{OpRefused, Owner, Revision};
 use switchboard_push::view::FreshnessError;
 use switchboard_push::{NotStored, PushRefused};
-use switchboard_wire::bodies::{Applied, ErrorBody, ErrorCode, ErrorDetail, OwnerBody};
+use switchboard_wire::http::{Applied, ErrorBody, ErrorCode, ErrorDetail, OwnerBody};
 use switchboard_wire::peer::Failure;
 use switchboard_wire::stored::StoreError;
 
@@ -24,26 +24,15 @@ pub(super) struct Error {
 
 impl Error {
     pub(super) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        let temporary = matches!(
+        let mut error = ErrorDetail::new(code, shortened(message.into()));
+        error.temporary = matches!(
             code,
             ErrorCode::RateLimited | ErrorCode::Unavailable | ErrorCode::Timeout
         );
-        let error = ErrorDetail {
-            code,
-            message: shortened(message.into()),
-            temporary,
-            applied: None,
-            leader: None,
-            owner: None,
-        };
-        let body = Box::new(ErrorBody {
-            error,
-            more: Map::new(),
-        });
 
         Self {
-            status: status_of(code),
-            body,
+            status: StatusCode::from_u16(code.status()).expect("each code has a valid status"),
+            body: Box::new(error.into()),
             revision: None,
             limit: None,
         }
@@ -117,6 +106,11 @@ impl Error {
     pub(super) fn applied(mut self, applied: Applied) -> Self {
         self.body.error.applied = Some(applied);
         self
+    }
+
+    /// Whether a write certainly took no effect.
+    pub(super) fn had_no_effect(&self) -> bool {
+        self.body.error.applied == Some(Applied::No)
     }
 
     /// Says of a temporary refusal that no handler has seen the request.
@@ -218,32 +212,13 @@ pub(super) fn shortened(message: String) -> String {
 }
 
 fn owner_body(owner: &Owner) -> OwnerBody {
-    OwnerBody {
-        connection: owner.id.to_string(),
-        gateway: owner.gateway.to_string(),
-        device: Some(owner.device.to_string()).filter(|device| !device.is_empty()),
-        granted: owner.granted,
-        live: owner.live,
-        url: None,
-    }
-}
-
-fn status_of(code: ErrorCode) -> StatusCode {
-    match code {
-        ErrorCode::BadRequest => StatusCode::BAD_REQUEST,
-        ErrorCode::Unauthorized => StatusCode::UNAUTHORIZED,
-        ErrorCode::Forbidden => StatusCode::FORBIDDEN,
-        ErrorCode::NotFound | ErrorCode::Offline => StatusCode::NOT_FOUND,
-        ErrorCode::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
-        ErrorCode::Conflict | ErrorCode::ConnectionLimit => StatusCode::CONFLICT,
-        ErrorCode::Compacted | ErrorCode::Gone => StatusCode::GONE,
-        ErrorCode::Fenced => StatusCode::PRECONDITION_FAILED,
-        ErrorCode::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-        ErrorCode::RateLimited => StatusCode::TOO_MANY_REQUESTS,
-        ErrorCode::NotImplemented => StatusCode::NOT_IMPLEMENTED,
-        ErrorCode::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
-        ErrorCode::Timeout => StatusCode::GATEWAY_TIMEOUT,
-    }
+    let mut body = OwnerBody::default();
+    body.connection = owner.id.to_string();
+    body.gateway = owner.gateway.to_string();
+    body.device = Some(owner.device.to_string()).filter(|device| !device.is_empty());
+    body.granted = owner.granted;
+    body.live = owner.live;
+    body
 }
 
 impl From<PushRefused> for Error {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::de::IgnoredAny;
 use switchboard_directory::{ConnectionId, Directory, Epoch};
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::ErrorBody;
+use switchboard_wire::http::ErrorBody;
 use tokio::runtime::{Builder, Runtime};
 use tower_service::Service;
 

@@ -1,7 +1,7 @@
-//! HTTP API of directory nodes and gateways: thin handlers over one trait, [`Backend`].
+//! HTTP API of directory nodes and gateways: thin handlers over a [`Backend`].
 //!
 //! A handler parses the request, makes one call, and maps the result. The logic is behind the
-//! trait. Every error has the format of [`switchboard_wire::bodies::ErrorBody`].
+//! trait. Every error has the format of [`switchboard_wire::http::ErrorBody`].
 //!
 //! A route is declared once, as a `route::Route` beside its handler in `routes/` or `compat/`.
 //! `catalog` lists these files; the router, `middleware/` and `openapi/` read the declarations.
@@ -65,7 +65,8 @@ pub use switchboard_push::shares;
 pub use switchboard_runtime::signature;
 
 pub use backend::{
-    Backend, Backup, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History,
+    AccessBackend, Backend, BackendRole, Backup, DeliveryBackend, DirectoryBackend, Feed,
+    FeedError, FeedItem, FeedRequest, ForwardedResponse, GatewayRole, History, NodeRole,
     OfflineUser, OfflineUsers, StateError, StateHashRequest, TopicsRequest,
 };
 pub use limits::{ApiLimits, DefaultTtls, PUSH_BYTES_CEILING};

@@ -9,10 +9,9 @@ use switchboard_peer::links::Routes;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::CONNECT_TIMEOUT;
 use switchboard_runtime::net::http::{Client, PeerKind};
-use switchboard_wire::bodies::Member;
+use switchboard_wire::http::Member;
 
-/// Header of a relayed answer, with the id of its node. Earlier releases ignore the parameter and
-/// answer for themselves, without this header.
+/// Header of a relayed answer, with the id of its node.
 pub const X_NODE: HeaderName = HeaderName::from_static("x-node");
 
 /// Most nodes with a client of their own. Beyond that all are dropped, and so those of former
@@ -89,13 +88,9 @@ impl NodeClients {
 
     /// Ways to the API of a node, in the order in which they should be tried.
     pub fn of(&self, member: &Member) -> Vec<NodeApi> {
-        self.at(member.id, &member.peer, &member.api)
-    }
-
-    /// Like [`Self::of`], for the id and the two addresses of a node.
-    pub fn at(&self, id: u64, peer: &str, api: &str) -> Vec<NodeApi> {
+        let Member { id, peer, api, .. } = member;
         let mut ways = Vec::new();
-        if let Some(trusted) = self.trusted(id)
+        if let Some(trusted) = self.trusted(*id)
             && !peer.is_empty()
         {
             ways.push(NodeApi::new(peer, trusted));

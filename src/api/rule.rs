@@ -61,8 +61,6 @@ pub(crate) struct Rule {
     /// Whether the handler deals with the end of its caller's key or app. Otherwise the middleware
     /// drops the handler at that end.
     pub(crate) checks_validity: bool,
-    /// Format that the state has at least after a success; 0 if every release reads the result.
-    pub(crate) writes_format: u8,
 }
 
 impl Rule {
@@ -75,7 +73,6 @@ impl Rule {
             action: "",
             serves_recovery: false,
             checks_validity: false,
-            writes_format: 0,
         }
     }
 
@@ -121,14 +118,6 @@ impl Rule {
     pub(crate) const fn checking_validity(self) -> Self {
         Self {
             checks_validity: true,
-            ..self
-        }
-    }
-
-    /// Warns the caller who gives the state this format.
-    pub(crate) const fn writing(self, writes_format: u8) -> Self {
-        Self {
-            writes_format,
             ..self
         }
     }

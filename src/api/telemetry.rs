@@ -149,7 +149,7 @@ pub fn process_state(process: &Arc<str>, is_ready: bool, cluster: &str, cluster_
         (
             "switchboard_cluster_id",
             cluster_id
-                .map(switchboard_wire::bodies::cluster_id)
+                .map(switchboard_wire::http::cluster_id)
                 .unwrap_or_default(),
         ),
     ];

@@ -2,6 +2,7 @@
 //! clock.
 
 mod absent_store;
+mod view;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,26 +14,28 @@ use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::{self, StreamExt};
 use switchboard_directory::limits::MEMBERSHIPS_MAX_DEFAULT;
 use switchboard_directory::{
-    ApiKey, AppCommand, Apps, AuditRecord, Command, ConnectionId, Directory, Entry, Epoch, KeyHash,
-    KeyRefused, LiveConnection, MemberCommand, MemberRules, MessageRules, OpenRefused, Outcome,
-    Revision, RuleCommand, Session, StoreChoice, Topic,
+    ApiKey, AppCommand, Apps, AuditRecord, Command, Directory, Epoch, KeyHash, KeyRefused,
+    MemberCommand, MemberRules, Members, OpenRefused, Outcome, Revision, RuleCommand, Session,
+    StoreChoice, Topic,
 };
-use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection,
-    Outage, Reachability, SessionLoad, View, Waiters,
-};
-use switchboard_push::{PushRefused, PushReport, PushRequest, PushResult, Target};
-use switchboard_wire::bodies::{Info, Member, RaftGroup};
-use switchboard_wire::delivery::{Batch, BroadcastTotals, Receipt};
+use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
+use switchboard_push::{PushRefused, PushReport, PushRequest, PushResult, SearchResult, Target};
+use switchboard_wire::delivery::{BroadcastTotals, Receipt, SmallList};
+use switchboard_wire::detached::ExplicitEnd;
+use switchboard_wire::http::{Info, Member, SnapshotTaken, StateHash};
 use switchboard_wire::peer::{
     Answer, ChangeRefusal, ChangeRefused, Failure, GatewayAnswer, GatewayAsk, GroupChange,
-    MembershipPage, TargetStatus,
+    MembershipPage, TargetStatus, Who,
 };
+use switchboard_wire::process_report::ProcessReport;
+use switchboard_wire::raft_group::RaftGroup;
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
 use tokio::sync::{oneshot, watch};
 
+use self::view::{TestView, ViewOverrides};
 use crate::{
-    Backend, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, OfflineUsers,
+    AccessBackend, Backend, BackendRole, DeliveryBackend, DirectoryBackend, Feed, FeedError,
+    FeedItem, FeedRequest, ForwardedResponse, GatewayRole, History, NodeRole, OfflineUsers,
     StateError, TopicsRequest,
 };
 
@@ -41,6 +44,8 @@ use crate::{
 pub(super) struct BackendOverrides {
     /// Failure of every request to the leader.
     pub(super) failure: Option<Failure>,
+    /// Failure of renewals alone.
+    pub(super) renewal_failure: Option<Failure>,
     /// Reason why no read can be made fresh.
     pub(super) stale: Option<FreshnessError>,
     /// Makes the view incomplete, with the reason why lookups in other processes fail.
@@ -92,40 +97,10 @@ pub(super) struct TestBackend {
     access_changes: watch::Sender<()>,
 }
 
-/// Part of the [`BackendOverrides`] that the view needs.
-#[derive(Default)]
-struct ViewOverrides {
-    stale: Option<FreshnessError>,
-    staleness: Option<Duration>,
-    lookup_failure: Option<FreshnessError>,
-}
-
-pub(super) struct TestView {
-    directory: Mutex<Directory>,
-    revision: watch::Sender<Revision>,
-    overrides: Mutex<ViewOverrides>,
-    departed: FormerConnections,
-    reachability: Reachability,
-    waiters: Waiters,
-    outage: Outage,
-}
-
 impl TestBackend {
     pub(super) fn new() -> Arc<Self> {
-        let view = TestView {
-            outage: Outage::default(),
-            directory: Mutex::new(Directory::new()),
-            revision: watch::channel(0).0,
-            overrides: Mutex::new(ViewOverrides {
-                staleness: Some(Duration::from_millis(7)),
-                ..ViewOverrides::default()
-            }),
-            departed: FormerConnections::default(),
-            reachability: Reachability::default(),
-            waiters: Waiters::default(),
-        };
         Arc::new(Self {
-            view,
+            view: TestView::new(),
             overrides: Mutex::default(),
             pushed: Mutex::default(),
             tally: switchboard_push::PushTally::default(),
@@ -227,7 +202,7 @@ impl TestBackend {
         let meant = value
             .iter()
             .filter(|found| !push.except.contains(&found.id));
-        let results: Batch<_> = meant.map(result).collect();
+        let results: SmallList<_> = meant.map(result).collect();
         let totals = push.target.is_broadcast().then(|| {
             Box::new(BroadcastTotals {
                 delivered: results.len() as u64,
@@ -242,199 +217,6 @@ impl TestBackend {
             ack: push.message.ack,
             is_stale: false,
             ..PushReport::default()
-        })
-    }
-}
-
-impl TestView {
-    fn look(&self, user: &str) -> AtRevision<Vec<LocatedConnection>> {
-        let directory = self.directory.lock().unwrap();
-        let value = directory.connections_of(user).iter().map(found).collect();
-        AtRevision {
-            value,
-            revision: directory.revision(),
-        }
-    }
-
-    fn look_for(&self, id: ConnectionId) -> AtRevision<Option<LocatedConnection>> {
-        let directory = self.directory.lock().unwrap();
-        AtRevision {
-            value: directory.connection(id).as_ref().map(found),
-            revision: directory.revision(),
-        }
-    }
-
-    pub(super) fn apply(&self, command: Command) -> (Revision, Outcome) {
-        let mut directory = self.directory.lock().unwrap();
-        let revision = directory.revision() + 1;
-        let mut applied = directory.apply(
-            revision,
-            &Entry {
-                at_ms: 0,
-                commands: vec![command],
-            },
-        );
-
-        self.revision.send_replace(revision);
-        (revision, applied.outcomes.remove(0))
-    }
-
-    fn renew(&self, epoch: Epoch) -> Answer {
-        let directory = self.directory.lock().unwrap();
-        let Some(live) = directory.session(epoch) else {
-            return Answer::Gone;
-        };
-
-        let release = directory
-            .asked(epoch)
-            .map(|asked| (asked.id, asked.release.clone()))
-            .collect();
-        Answer::Renewed {
-            lease_ms: live.session.lease_ms,
-            release,
-            revision: directory.revision(),
-        }
-    }
-}
-
-fn found(live: &LiveConnection<'_>) -> LocatedConnection {
-    LocatedConnection {
-        id: live.id,
-        connection: Arc::clone(&live.connection),
-        session: Arc::clone(live.session),
-    }
-}
-
-impl View for TestView {
-    fn outage(&self) -> &Outage {
-        &self.outage
-    }
-
-    fn users<'a>(
-        &'a self,
-        users: &'a [&'a str],
-    ) -> BoxFuture<'a, Result<Vec<AtRevision<Vec<LocatedConnection>>>, FreshnessError>> {
-        Box::pin(async move {
-            let overrides = self.overrides.lock().unwrap();
-            // An incomplete view has to ask another process.
-            if let Some(error) = overrides.lookup_failure {
-                return Err(error);
-            }
-            Ok(users.iter().map(|user| self.look(user)).collect())
-        })
-    }
-
-    fn connection(
-        &self,
-        id: ConnectionId,
-    ) -> BoxFuture<'_, Result<AtRevision<Option<LocatedConnection>>, FreshnessError>> {
-        Box::pin(ready(Ok(self.look_for(id))))
-    }
-
-    fn holds_all(&self) -> bool {
-        self.overrides.lock().unwrap().lookup_failure.is_none()
-    }
-
-    fn scan(
-        &self,
-        after: Option<ConnectionId>,
-        limit: usize,
-    ) -> AtRevision<Vec<LocatedConnection>> {
-        let directory = self.directory.lock().unwrap();
-        let value = directory
-            .scan(after)
-            .take(limit)
-            .map(|live| found(&live))
-            .collect();
-        AtRevision {
-            value,
-            revision: directory.revision(),
-        }
-    }
-
-    fn sessions(&self) -> AtRevision<Vec<SessionLoad>> {
-        let directory = self.directory.lock().unwrap();
-        let value = directory.sessions().map(SessionLoad::from).collect();
-        AtRevision {
-            value,
-            revision: directory.revision(),
-        }
-    }
-
-    fn drains(&self) -> Drains {
-        let directory = self.directory.lock().unwrap();
-        Arc::new(
-            directory
-                .drains()
-                .map(|(gateway, mark)| (Arc::clone(gateway), mark.clone()))
-                .collect(),
-        )
-    }
-
-    fn former_connections(&self) -> &FormerConnections {
-        &self.departed
-    }
-
-    fn waiters(&self) -> &Waiters {
-        &self.waiters
-    }
-
-    fn reachability(&self) -> &Reachability {
-        &self.reachability
-    }
-
-    fn subscribed(&self, topic: &Arc<str>) -> Option<AtRevision<switchboard_push::view::Sessions>> {
-        let directory = self.directory.lock().unwrap();
-        let session = |epoch| Some((epoch, Arc::clone(directory.session(epoch)?.session)));
-        Some(AtRevision {
-            value: directory
-                .sessions_of(topic)
-                .into_iter()
-                .filter_map(session)
-                .collect(),
-            revision: directory.revision(),
-        })
-    }
-
-    fn message_rules(&self) -> Arc<MessageRules> {
-        Arc::clone(self.directory.lock().unwrap().message_rules())
-    }
-
-    fn counts(&self) -> AtRevision<ConnectionCounts> {
-        let directory = self.directory.lock().unwrap();
-        let stats = directory.stats();
-        let value = ConnectionCounts {
-            connections: stats.connections,
-            users: stats.users,
-        };
-        AtRevision {
-            value,
-            revision: directory.revision(),
-        }
-    }
-
-    fn revision(&self) -> Revision {
-        self.directory.lock().unwrap().revision()
-    }
-
-    fn staleness(&self) -> Option<Duration> {
-        self.overrides.lock().unwrap().staleness
-    }
-
-    fn linearize(&self) -> BoxFuture<'_, Result<(), FreshnessError>> {
-        let stale = self.overrides.lock().unwrap().stale;
-        Box::pin(ready(stale.map_or(Ok(()), Err)))
-    }
-
-    fn reach(
-        &self,
-        revision: Revision,
-        within: Duration,
-    ) -> BoxFuture<'_, Result<(), FreshnessError>> {
-        Box::pin(async move {
-            let mut now = self.revision.subscribe();
-            let reached = tokio::time::timeout(within, now.wait_for(|now| *now >= revision)).await;
-            reached.map(|_| ()).map_err(|_| FreshnessError::Timeout)
         })
     }
 }
@@ -548,8 +330,13 @@ impl TestBackend {
 }
 
 impl Backend for TestBackend {
-    fn view(&self) -> &dyn View {
-        &self.view
+    fn role(&self) -> BackendRole<'_> {
+        let overrides = self.overrides.lock().unwrap();
+        if overrides.passed_on.is_some() || overrides.offline_at_read.is_some() {
+            BackendRole::Gateway(self)
+        } else {
+            BackendRole::Node(self)
+        }
     }
 
     fn info(&self) -> Info {
@@ -572,14 +359,27 @@ impl Backend for TestBackend {
         }
     }
 
-    fn loading(&self) -> Option<String> {
-        None
+    fn report(&self) -> ProcessReport {
+        ProcessReport {
+            unready: self.ready().err(),
+            ..ProcessReport::default()
+        }
     }
 
     fn shut_out(&self) -> Option<String> {
         self.overrides.lock().unwrap().shut_out.clone()
     }
 
+    fn loading(&self) -> Option<String> {
+        None
+    }
+
+    fn nodes(&self) -> Option<&crate::nodes::NodeClients> {
+        None
+    }
+}
+
+impl AccessBackend for TestBackend {
     fn key(&self, hash: &KeyHash) -> Result<Option<Arc<ApiKey>>, String> {
         Ok(self.keys()?.into_iter().find(|key| key.hash == *hash))
     }
@@ -596,12 +396,18 @@ impl Backend for TestBackend {
         self.view.directory.lock().unwrap().apps().clone()
     }
 
-    fn member_rules(&self) -> Arc<MemberRules> {
-        Arc::clone(self.view.directory.lock().unwrap().member_rules())
-    }
-
     fn access_changes(&self) -> watch::Receiver<()> {
         self.access_changes.subscribe()
+    }
+
+    fn has_had_apps(&self) -> bool {
+        !self.apps().is_empty()
+    }
+}
+
+impl DirectoryBackend for TestBackend {
+    fn view(&self) -> &dyn View {
+        &self.view
     }
 
     #[expect(clippy::too_many_lines, reason = "one arm for each variant")]
@@ -616,7 +422,7 @@ impl Backend for TestBackend {
             if let Some(answer) = self.read_members(&request) {
                 return Ok(answer);
             }
-            if request.since() > 0 {
+            if changes_access(&request) {
                 let answer = self.changed(request)?;
                 self.access_changes.send_replace(());
                 return Ok(answer);
@@ -691,7 +497,12 @@ impl Backend for TestBackend {
                     Outcome::Batch(done) => Answer::Batch(done),
                     other => panic!("{other:?}"),
                 },
-                DirectoryRequest::Renew { epoch, .. } => self.view.renew(epoch),
+                DirectoryRequest::Renew { epoch, .. } => {
+                    if let Some(failure) = self.overrides.lock().unwrap().renewal_failure.clone() {
+                        return Err(failure);
+                    }
+                    self.view.renew(epoch)
+                }
                 DirectoryRequest::Leases => Answer::Leases(
                     self.view
                         .sessions()
@@ -729,102 +540,19 @@ impl Backend for TestBackend {
         })
     }
 
-    fn state(&self) -> Option<Directory> {
-        let overrides = self.overrides.lock().unwrap();
-        overrides
-            .passed_on
-            .is_none()
-            .then(|| self.view.directory.lock().unwrap().clone())
+    fn member_rules(&self) -> Arc<MemberRules> {
+        Arc::clone(self.view.directory.lock().unwrap().member_rules())
     }
 
-    fn ask_gateway<'a>(
-        &'a self,
-        _epoch: Epoch,
-        session: &'a Session,
-        ask: GatewayAsk,
-        _within: Duration,
-    ) -> BoxFuture<'a, Option<GatewayAnswer>> {
+    fn feed(&self, request: FeedRequest) -> BoxFuture<'_, Result<Feed, FeedError>> {
         Box::pin(async move {
-            self.asked
-                .lock()
-                .unwrap()
-                .push((session.gateway.to_string(), ask.clone()));
-            self.overrides
-                .lock()
-                .unwrap()
-                .of_gateways
-                .and_then(|answer| answer(&session.gateway, &ask))
-        })
-    }
-
-    fn topics(
-        &self,
-        ask: TopicsRequest,
-    ) -> BoxFuture<'_, Result<AtRevision<Vec<Topic>>, StateError>> {
-        Box::pin(async move {
-            let directory = self.view.directory.lock().unwrap();
-            let value = directory.topics(&ask.prefix).take(ask.limit).collect();
-            Ok(AtRevision {
-                value,
-                revision: directory.revision(),
-            })
-        })
-    }
-
-    fn store(&self) -> &dyn switchboard_push::storage::store::MessageStore {
-        &absent_store::AbsentStore
-    }
-
-    fn pushes(&self) -> &switchboard_push::PushTally {
-        &self.tally
-    }
-
-    fn call<'a>(
-        &'a self,
-        _: &'a switchboard_push::CallRequest,
-    ) -> BoxFuture<'a, switchboard_push::CallResult> {
-        Box::pin(ready(Err(switchboard_push::CallFailure::Offline {
-            as_of: self.view.revision(),
-        })))
-    }
-
-    fn push<'a>(&'a self, pushes: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>> {
-        Box::pin(ready(
-            pushes.iter().map(|push| self.resolve(push)).collect(),
-        ))
-    }
-
-    fn push_sequence<'a>(
-        &'a self,
-        _: &'a switchboard_push::Sequence,
-        _: &'a switchboard_push::OnResults<'a>,
-    ) -> BoxFuture<'a, ()> {
-        unreachable!("this back end has neither streams nor clients")
-    }
-
-    fn open_batches(&self) -> &crate::OpenBatches {
-        &self.open_batches
-    }
-
-    fn tell_missed(&self, _: Epoch, _: switchboard_wire::peer::MissedPushes) {}
-
-    fn pass_on<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<ForwardedResponse, FeedError>> {
-        Box::pin(async move {
-            let passed_on = self.overrides.lock().unwrap().passed_on;
-            let headers = HeaderMap::from_iter([(
-                HeaderName::from_static("x-revision"),
-                HeaderValue::from_static("77"),
-            )]);
-            let (status, body) = match passed_on {
-                Some("") => (StatusCode::OK, path),
-                Some(body) => (StatusCode::OK, body),
-                None => (StatusCode::IM_A_TEAPOT, path),
-            };
-            Ok(ForwardedResponse {
-                status,
-                headers,
-                body: Bytes::copy_from_slice(body.as_bytes()),
-            })
+            self.feeds.lock().unwrap().push(request);
+            match self.overrides.lock().unwrap().feed_refused.clone() {
+                Some(refused) => Err(refused),
+                None => Ok(stream::iter(self.lines.lock().unwrap().clone())
+                    .chain(stream::pending())
+                    .boxed()),
+            }
         })
     }
 
@@ -851,16 +579,9 @@ impl Backend for TestBackend {
             Ok(History {
                 lines: lines.collect(),
                 oldest_revision: 3,
-                causes: None,
+                ..History::default()
             })
         })
-    }
-
-    fn offline_at_next_read(&self, _: &[Arc<str>]) -> Option<oneshot::Receiver<OfflineUsers>> {
-        let offline = self.overrides.lock().unwrap().offline_at_read.clone()?;
-        let (answer, answered) = oneshot::channel();
-        answer.send(offline).unwrap();
-        Some(answered)
     }
 
     fn last_seen<'a>(
@@ -882,17 +603,176 @@ impl Backend for TestBackend {
         })
     }
 
-    fn feed(&self, request: FeedRequest) -> BoxFuture<'_, Result<Feed, FeedError>> {
+    fn members<'a>(&'a self, _topics: &'a [Arc<str>]) -> BoxFuture<'a, Option<Members>> {
+        Box::pin(ready(Some(self.state().members().clone())))
+    }
+
+    fn occupied(&self, prefix: &str) -> Option<Vec<Arc<str>>> {
+        let state = self.role().node()?.state();
+        Some(state.topics(prefix).map(|topic| topic.topic).collect())
+    }
+}
+
+impl DeliveryBackend for TestBackend {
+    fn push<'a>(&'a self, pushes: &'a [PushRequest]) -> BoxFuture<'a, SmallList<PushResult>> {
+        Box::pin(ready(
+            pushes.iter().map(|push| self.resolve(push)).collect(),
+        ))
+    }
+
+    fn push_sequence<'a>(
+        &'a self,
+        _: &'a switchboard_push::Sequence,
+        _: &'a switchboard_push::OnResults<'a>,
+    ) -> BoxFuture<'a, ()> {
+        unreachable!("this back end has neither streams nor clients")
+    }
+
+    fn open_batches(&self) -> &crate::OpenBatches {
+        &self.open_batches
+    }
+
+    fn tell_missed(&self, _: Epoch, _: switchboard_wire::peer::MissedPushes) {}
+
+    fn call<'a>(
+        &'a self,
+        _: &'a switchboard_push::CallRequest,
+    ) -> BoxFuture<'a, switchboard_push::CallResult> {
+        Box::pin(ready(Err(switchboard_push::CallFailure::Offline {
+            as_of: self.view.revision(),
+        })))
+    }
+
+    fn search_detached<'a>(&'a self, _: &'a Who) -> BoxFuture<'a, SearchResult> {
+        Box::pin(ready(SearchResult::default()))
+    }
+
+    fn report_explicit_ends<'a>(&'a self, _: &'a [ExplicitEnd]) -> BoxFuture<'a, ()> {
+        Box::pin(ready(()))
+    }
+
+    fn store(&self) -> &dyn switchboard_push::storage::store::MessageStore {
+        &absent_store::AbsentStore
+    }
+
+    fn pushes(&self) -> &switchboard_push::PushTally {
+        &self.tally
+    }
+
+    fn ask_gateway<'a>(
+        &'a self,
+        _epoch: Epoch,
+        session: &'a Session,
+        ask: GatewayAsk,
+        _within: Duration,
+    ) -> BoxFuture<'a, Option<GatewayAnswer>> {
         Box::pin(async move {
-            self.feeds.lock().unwrap().push(request);
-            match self.overrides.lock().unwrap().feed_refused.clone() {
-                Some(refused) => Err(refused),
-                None => Ok(stream::iter(self.lines.lock().unwrap().clone())
-                    .chain(stream::pending())
-                    .boxed()),
-            }
+            self.asked
+                .lock()
+                .unwrap()
+                .push((session.gateway.to_string(), ask.clone()));
+            self.overrides
+                .lock()
+                .unwrap()
+                .of_gateways
+                .and_then(|answer| answer(&session.gateway, &ask))
         })
     }
+}
+
+impl NodeRole for TestBackend {
+    fn state(&self) -> Directory {
+        self.view.directory.lock().unwrap().clone()
+    }
+
+    fn warning(&self) -> Option<String> {
+        None
+    }
+
+    fn stored_key(&self, _: &KeyHash) -> Option<Arc<ApiKey>> {
+        None
+    }
+
+    fn awaits_processes(&self) -> bool {
+        false
+    }
+
+    fn topics(
+        &self,
+        ask: TopicsRequest,
+    ) -> BoxFuture<'_, Result<AtRevision<Vec<Topic>>, StateError>> {
+        Box::pin(async move {
+            let directory = self.view.directory.lock().unwrap();
+            let value = directory.topics(&ask.prefix).take(ask.limit).collect();
+            Ok(AtRevision {
+                value,
+                revision: directory.revision(),
+            })
+        })
+    }
+
+    fn hash(&self, _: crate::StateHashRequest) -> BoxFuture<'_, Result<StateHash, StateError>> {
+        Box::pin(ready(Err(StateError::NotHere)))
+    }
+
+    fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotTaken, StateError>> {
+        Box::pin(ready(Err(StateError::NotHere)))
+    }
+
+    fn backup(&self) -> BoxFuture<'_, Result<crate::Backup, StateError>> {
+        Box::pin(ready(Err(StateError::NotHere)))
+    }
+}
+
+impl GatewayRole for TestBackend {
+    fn carrier(&self) -> &Arc<switchboard_push::carrier::Carrier> {
+        unreachable!("this back end has neither streams nor clients")
+    }
+
+    fn revoked_key(&self, _: &KeyHash) -> Option<Arc<str>> {
+        None
+    }
+
+    fn pass_on<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<ForwardedResponse, FeedError>> {
+        Box::pin(async move {
+            let passed_on = self.overrides.lock().unwrap().passed_on;
+            let headers = HeaderMap::from_iter([(
+                HeaderName::from_static("x-revision"),
+                HeaderValue::from_static("77"),
+            )]);
+            let body = passed_on.filter(|body| !body.is_empty()).unwrap_or(path);
+            Ok(ForwardedResponse {
+                status: StatusCode::OK,
+                headers,
+                body: Bytes::copy_from_slice(body.as_bytes()),
+            })
+        })
+    }
+
+    fn offline_at_next_read(&self, _: &[Arc<str>]) -> Option<oneshot::Receiver<OfflineUsers>> {
+        let offline = self.overrides.lock().unwrap().offline_at_read.clone()?;
+        let (answer, answered) = oneshot::channel();
+        answer.send(offline).unwrap();
+        Some(answered)
+    }
+}
+
+/// Whether [`TestBackend::changed`] carries the request out.
+fn changes_access(request: &DirectoryRequest) -> bool {
+    use DirectoryRequest::*;
+    matches!(
+        request,
+        RevokeTokens { .. }
+            | PutDelayedWebhook { .. }
+            | PutKey(_)
+            | RemoveKey { .. }
+            | RecordAudit(_)
+            | PutApp(_)
+            | RemoveApp(_)
+            | Rule(_)
+            | PutMemberRule(_)
+            | RemoveMemberRule(_)
+    )
 }
 
 /// Creates a line of a feed.

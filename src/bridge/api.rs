@@ -1,21 +1,16 @@
-//! Client of the HTTP API: pushes, watches, and the identity of the cluster.
+//! Requests of a bridge to the HTTP API, and the meaning of their answers: pushes, watches, and the
+//! identity of the cluster.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use bytes::Bytes;
 use serde_json::Value;
-use switchboard_client::apis::{Failover, query};
-use switchboard_client::gathering::{
-    self, BATCH_ACCEPT, BATCH_PATH, Gatherer, Item, NoAnswer, Place, Reply, ResultReader, Route,
-    Target,
+use switchboard_client::Client;
+use switchboard_client::apis::{
+    AnswerStream, ApiRequest, NoAnswer, RawClient, Response, WATCH_SILENCE_MAX, query,
 };
-use switchboard_runtime::net::http::{
-    Client, ClientError, PeerKind, Response, ResponseStream, without_secrets,
-};
-use switchboard_wire::bodies::{ErrorBody, ErrorCode, Info, PushAnswer, PushOutcome};
+use switchboard_client::gathering::{Item, Reply, Target};
+use switchboard_wire::http::{ErrorBody, ErrorCode, Info, PushAnswer, PushOutcome};
 use switchboard_wire::peer::TargetStatus;
 
 use crate::delivery::{Attempt, Outcome};
@@ -26,37 +21,14 @@ use crate::rules::Push;
 /// Longest wait for an answer. A push waits 2 s for its connections, and up to 5 s for a read.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Maximum silence of a watch, which sends something every 10 s.
-const IDLE: Duration = Duration::from_secs(20);
-
 /// Interval of checks whether the API is ready.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
-/// One API of the cluster.
-#[derive(Debug, Clone)]
-pub struct ApiTarget {
-    /// URL without a slash at the end.
-    pub url: String,
-    /// Headers with the key.
-    pub headers: HeaderMap,
-}
-
-impl ApiTarget {
-    /// Headers of a request with a JSON body.
-    fn json_headers(&self) -> HeaderMap {
-        let mut headers = self.headers.clone();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        headers
-    }
-}
-
-/// Client of all given APIs. It stays with one of them until that one fails.
+/// APIs of the cluster. The bridge stays with one of them until that one fails.
 #[derive(Debug)]
 pub struct Api {
-    client: Client,
-    targets: Failover<ApiTarget>,
+    client: RawClient,
     health: PartHealth,
-    gatherer: Gatherer,
 }
 
 /// Cluster and its revision at the moment.
@@ -73,7 +45,7 @@ pub struct ClusterState {
 pub enum ApiError {
     /// The request got no answer.
     #[error(transparent)]
-    Request(#[from] ClientError),
+    Request(#[from] NoAnswer),
     /// The API, or a proxy before it, answered with an error.
     #[error("{message}")]
     Refused {
@@ -142,31 +114,17 @@ impl WatchFilter {
 }
 
 impl Api {
-    /// Creates a client of at least one API.
-    ///
-    /// # Panics
-    /// If there is none.
-    pub fn new(targets: Vec<ApiTarget>, health: PartHealth) -> Self {
-        assert!(!targets.is_empty(), "a bridge has an API");
-
-        let client = Client::new().limit_attempts(PeerKind::Process);
+    /// Uses the APIs of this client.
+    pub fn new(client: Client, health: PartHealth) -> Self {
         Self {
-            client,
-            targets: Failover::new(targets),
+            client: client.into(),
             health,
-            gatherer: Gatherer::default(),
         }
     }
 
-    /// Target in use, and its turn.
-    fn target(&self) -> (usize, &ApiTarget) {
-        let turn = self.targets.first();
-        (turn, self.targets.at(turn))
-    }
-
-    /// Goes on to the next target, unless another request has done so.
+    /// Goes on to the next API, unless another request has done so.
     fn avoid(&self, turn: usize, problem: &str) {
-        self.targets.avoid(turn);
+        self.client.avoid(turn);
         self.health.fails(problem);
     }
 
@@ -174,8 +132,8 @@ impl Api {
     /// without messages.
     pub async fn keep_checking(&self, roles: &[&'static str]) {
         loop {
-            let (turn, target) = self.target();
-            match self.check(target, roles).await {
+            let turn = self.client.turn();
+            match self.check(turn, roles).await {
                 Ok(()) => self.health.works(),
                 Err(error) => self.avoid(turn, &error.to_string()),
             }
@@ -183,28 +141,25 @@ impl Api {
         }
     }
 
-    async fn get(&self, target: &ApiTarget, path: &str) -> Result<Response, ClientError> {
-        let url = format!("{}{path}", target.url);
-        let headers = target.headers.clone();
-        self.client
-            .request(Method::GET, &url, headers, Bytes::new(), ANSWER_TIMEOUT)
-            .await
+    async fn get(&self, turn: usize, path: &str) -> Result<Response, NoAnswer> {
+        let request = ApiRequest::get(path.to_owned(), ANSWER_TIMEOUT);
+        self.client.ask_at(turn, &request).await?.read().await
     }
 
-    async fn check(&self, target: &ApiTarget, roles: &[&'static str]) -> Result<(), ApiError> {
-        let ready = self.get(target, "/readyz").await?;
+    async fn check(&self, turn: usize, roles: &[&'static str]) -> Result<(), ApiError> {
+        let ready = self.get(turn, "/readyz").await?;
         if !ready.status.is_success() {
             return Err(ApiError::refused(&ready));
         }
 
-        let access = self.get(target, "/v1/access").await?;
+        let access = self.get(turn, "/v1/access").await?;
         if access.status == StatusCode::UNAUTHORIZED
             && serde_json::from_slice::<ErrorBody>(&access.body).is_ok()
         {
             return Err(ApiError::refused(&access));
         }
 
-        // An older API, or a proxy, may not have the route.
+        // A proxy may not pass this route on.
         let access: Value = serde_json::from_slice(&access.body).unwrap_or_default();
         let lacks = |role: &str| match access["key"]["roles"].as_array() {
             Some(given) => !given.iter().any(|given| given == role || given == "admin"),
@@ -217,99 +172,33 @@ impl Api {
     }
 
     /// Attempts to push a message. Concurrent attempts may share a request.
-    pub async fn push(self: &Arc<Self>, push: Push) -> Attempt {
-        let api = Arc::clone(self);
-        let send = move |body, reader| async move { api.post_batch(body, &reader).await };
-        let route = match item(&push) {
-            Some(item) => self.gatherer.route(item, send).await,
-            None => Route::Alone(Place::default()),
+    pub async fn push(&self, push: Push) -> Attempt {
+        let key = HeaderValue::try_from(&push.idempotency_key).expect("it has letters and digits");
+        let request = ApiRequest {
+            method: Method::POST,
+            path: push.path.clone(),
+            body: push.body.clone(),
+            headers: HeaderMap::from_iter([(HeaderName::from_static("idempotency-key"), key)]),
+            within: ANSWER_TIMEOUT,
+            extra_wait: Duration::ZERO,
+            is_repeatable: true,
         };
-        let Reply { api: turn, answer } = match route {
-            Route::Alone(place) => place.hold(self.post(&push)).await,
-            Route::Gathered(reply) => reply,
-        };
+        let Reply { api: turn, answer } = self.client.push(&request, item(&push)).await;
 
         let attempt = match answer {
-            Ok(gathering::Response {
-                status,
-                headers,
-                body,
-            }) => {
-                let meaning = if push.path.starts_with("/goim/") {
-                    goim_attempt
-                } else {
-                    attempt
-                };
-                meaning(&Response {
-                    status,
-                    headers,
-                    body,
-                })
-            }
+            Ok(answer) if push.path.starts_with("/goim/") => goim_attempt(&answer),
+            Ok(answer) => attempt(&answer),
+            // Every push has a key, so a retry is safe whether or not the request was sent.
             Err(missing) => Attempt::Unavailable(missing.why),
         };
 
         match &attempt {
             Attempt::Unavailable(problem) => {
-                self.avoid(
-                    turn,
-                    &format!("{}: {problem}", without_secrets(&self.targets.at(turn).url)),
-                );
+                self.avoid(turn, &format!("{}: {problem}", self.client.url(turn)));
             }
             _ => self.health.works(),
         }
         attempt
-    }
-
-    /// Posts one push to the target in use.
-    async fn post(&self, push: &Push) -> Reply {
-        let (turn, target) = self.target();
-        let url = format!("{}{}", target.url, push.path);
-        let key = HeaderValue::try_from(&push.idempotency_key).expect("it has letters and digits");
-        let mut headers = target.json_headers();
-        headers.insert(HeaderName::from_static("idempotency-key"), key);
-
-        let answer = self.client.request(
-            Method::POST,
-            &url,
-            headers,
-            push.body.clone(),
-            ANSWER_TIMEOUT,
-        );
-        reply(turn, answer.await)
-    }
-
-    /// Posts a batch to the target in use. Its results go to `reader` as they arrive.
-    async fn post_batch(&self, body: Bytes, reader: &ResultReader) -> Reply {
-        let (turn, target) = self.target();
-        let url = format!("{}{BATCH_PATH}", target.url);
-        let mut headers = target.json_headers();
-        headers.insert(ACCEPT, BATCH_ACCEPT);
-
-        let request = self.client.request_stream(
-            Method::POST,
-            &url,
-            headers,
-            body,
-            ANSWER_TIMEOUT,
-            ANSWER_TIMEOUT,
-        );
-        let answer = async {
-            let mut stream = request.await?;
-            if !stream.status.is_success() {
-                return stream.refusal().await;
-            }
-
-            while let Some(part) = stream.chunk().await? {
-                reader.feed(turn, &part);
-            }
-            Ok(Response {
-                status: stream.status,
-                headers: stream.headers,
-                body: Bytes::new(),
-            })
-        };
-        reply(turn, answer.await)
     }
 
     /// Asks for the identity and revision of the cluster.
@@ -317,8 +206,8 @@ impl Api {
     /// # Errors
     /// When the API does not know them now.
     pub async fn cluster(&self) -> Result<ClusterState, ApiError> {
-        let (turn, target) = self.target();
-        let state = match self.get(target, "/v1/info").await {
+        let turn = self.client.turn();
+        let state = match self.get(turn, "/v1/info").await {
             Ok(answer) if answer.status.is_success() => cluster_state(&answer),
             Ok(answer) => Err(ApiError::refused(&answer)),
             Err(error) => Err(error.into()),
@@ -339,10 +228,10 @@ impl Api {
         &self,
         filter: &WatchFilter,
         after: &str,
-    ) -> Result<ResponseStream, WatchError> {
-        let path = filter.path(after);
-        let first = self.targets.first();
-        let mut oldest = match self.watch_at(first, &path).await {
+    ) -> Result<AnswerStream, WatchError> {
+        let request = ApiRequest::lines(filter.path(after), ANSWER_TIMEOUT);
+        let first = self.client.turn();
+        let mut oldest = match self.watch_at(first, &request).await {
             Ok(stream) => return Ok(stream),
             Err(WatchError::Compacted { oldest }) => oldest,
             Err(WatchError::Unavailable(error)) => {
@@ -352,8 +241,8 @@ impl Api {
         };
 
         // A node that has just joined retains less than the others.
-        for turn in self.targets.turns(first).skip(1) {
-            match self.watch_at(turn, &path).await {
+        for turn in self.client.turns(first).skip(1) {
+            match self.watch_at(turn, &request).await {
                 Ok(stream) => return Ok(stream),
                 Err(WatchError::Compacted { oldest: own }) => oldest = oldest.min(own),
                 Err(WatchError::Unavailable(_)) => {}
@@ -362,19 +251,14 @@ impl Api {
         Err(WatchError::Compacted { oldest })
     }
 
-    async fn watch_at(&self, turn: usize, path: &str) -> Result<ResponseStream, WatchError> {
-        let target = self.targets.at(turn);
-        let mut headers = target.headers.clone();
-        headers.insert(ACCEPT, HeaderValue::from_static("application/x-ndjson"));
-        let url = format!("{}{path}", target.url);
-
-        let refused = match self
-            .client
-            .stream(&url, headers, ANSWER_TIMEOUT, IDLE)
-            .await
-        {
-            Ok(stream) if stream.status.is_success() => return Ok(stream),
-            Ok(stream) => stream.refusal().await,
+    async fn watch_at(
+        &self,
+        turn: usize,
+        request: &ApiRequest,
+    ) -> Result<AnswerStream, WatchError> {
+        let refused = match self.client.ask_at(turn, request).await {
+            Ok(open) if open.status.is_success() => return Ok(open.into_stream(WATCH_SILENCE_MAX)),
+            Ok(open) => open.read().await,
             Err(error) => Err(error),
         };
 
@@ -387,23 +271,6 @@ impl Api {
         };
         Err(WatchError::Unavailable(error))
     }
-}
-
-/// Reply of the target with this turn.
-fn reply(turn: usize, answer: Result<Response, ClientError>) -> Reply {
-    let answer = match answer {
-        Ok(answer) => Ok(gathering::Response {
-            status: answer.status,
-            headers: answer.headers,
-            body: answer.body,
-        }),
-        // Every push has a key, so a retry is safe whether or not the request was sent.
-        Err(error) => Err(NoAnswer {
-            why: error.to_string(),
-            was_sent: true,
-        }),
-    };
-    Reply { api: turn, answer }
 }
 
 /// Push as an item of a batch; `None` if it needs its own request.
@@ -460,7 +327,7 @@ fn attempt(answer: &Response) -> Attempt {
     }
 
     let why = problem(answer.status, &answer.body);
-    let Ok(ErrorBody { error, more }) = serde_json::from_slice(&answer.body) else {
+    let Ok(ErrorBody { error, more, .. }) = serde_json::from_slice(&answer.body) else {
         // A proxy can have a limit of its own.
         let is_too_large = answer.status == StatusCode::PAYLOAD_TOO_LARGE;
         return if is_too_large {
@@ -505,7 +372,7 @@ fn attempt_of(pushed: &PushAnswer) -> Attempt {
         PushOutcome::Delivered => Attempt::Done(Outcome::Delivered),
         PushOutcome::Partial => Attempt::Done(Outcome::Partial),
         PushOutcome::Accepted => Attempt::Done(Outcome::Accepted),
-        PushOutcome::Failed => {
+        _ => {
             let is_refused = |status: TargetStatus| status == TargetStatus::Refused;
             if !pushed.results.is_empty()
                 && pushed
@@ -519,7 +386,7 @@ fn attempt_of(pushed: &PushAnswer) -> Attempt {
             let statuses = pushed
                 .results
                 .iter()
-                .map(|target| format!("{:?}", target.status).to_lowercase());
+                .map(|target| target.status.as_str().to_owned());
             let statuses: Vec<String> = statuses.chain(pushed.unanswered.iter().cloned()).collect();
             Attempt::Unreached(format!(
                 "no connection was reached: {}",
@@ -531,6 +398,8 @@ fn attempt_of(pushed: &PushAnswer) -> Attempt {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     fn answered(status: u16, body: &str) -> Attempt {

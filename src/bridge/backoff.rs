@@ -1,7 +1,8 @@
-//! Pauses between attempts, each longer than the one before.
+//! Pauses of a bridge between its attempts.
 
 use std::time::Duration;
 
+use switchboard_deadline::Backoff;
 use switchboard_runtime::random;
 
 /// First pause. An election of the directory takes several of them.
@@ -13,21 +14,10 @@ const LONGEST: Duration = Duration::from_secs(5);
 /// Random share of each pause.
 const JITTER: f64 = 0.3;
 
-/// Pauses between attempts.
-#[derive(Debug)]
-pub(crate) struct Backoff(Duration);
+/// Pauses before the first attempt.
+pub(crate) const BACKOFF: Backoff = Backoff::new(FIRST, LONGEST);
 
-impl Default for Backoff {
-    fn default() -> Self {
-        Self(FIRST)
-    }
-}
-
-impl Backoff {
-    /// Waits before the next attempt.
-    pub(crate) async fn pause(&mut self) {
-        let pause = random::jittered(self.0, JITTER);
-        self.0 = (self.0 * 2).min(LONGEST);
-        tokio::time::sleep(pause).await;
-    }
+/// Waits before the next attempt.
+pub(crate) async fn pause(backoff: &mut Backoff) {
+    tokio::time::sleep(random::jittered(backoff.next_pause(), JITTER)).await;
 }

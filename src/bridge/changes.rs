@@ -15,12 +15,13 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 use switchboard_api::marks;
+use switchboard_client::apis::{AnswerStream, NoAnswer};
+use switchboard_deadline::Backoff;
 use switchboard_runtime::clock;
-use switchboard_runtime::net::http::{ClientError, ResponseStream};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{Api, ApiError, WatchError, WatchFilter};
-use crate::backoff::Backoff;
+use crate::backoff::{self, BACKOFF};
 use crate::error::{BrokerError, InvalidPosition};
 use crate::health::PartHealth;
 
@@ -179,13 +180,17 @@ pub async fn copy(
         has_broker_failed: false,
     };
 
-    let mut backoff = Backoff::default();
+    let mut backoff = BACKOFF;
     while !stop.is_cancelled() {
         if let Err(error) = copier.follow(&stop, &mut backoff).await {
             copier.has_broker_failed |= matches!(error, CopyError::Broker(_));
             copier.health.fails(&error.to_string());
         }
-        if stop.run_until_cancelled(backoff.pause()).await.is_none() {
+        if stop
+            .run_until_cancelled(backoff::pause(&mut backoff))
+            .await
+            .is_none()
+        {
             return;
         }
     }
@@ -197,7 +202,7 @@ enum CopyError {
     #[error(transparent)]
     Api(#[from] ApiError),
     #[error(transparent)]
-    BrokenWatch(#[from] ClientError),
+    BrokenWatch(#[from] NoAnswer),
     #[error("a change can't be read: {0}")]
     UnreadableChange(#[from] serde_json::Error),
     #[error(transparent)]
@@ -242,11 +247,12 @@ impl<L: ChangeLog> Copier<'_, L> {
 
         // Storing is never cancelled in the middle.
         let end = loop {
-            let Batch { changes, mark } = match stop.run_until_cancelled(batch(&mut stream)).await {
-                Some(Ok(Some(batch))) => batch,
-                Some(Err(error)) => break Err(error),
-                Some(Ok(None)) | None => break Ok(()),
-            };
+            let ChangeBatch { changes, mark } =
+                match stop.run_until_cancelled(batch(&mut stream)).await {
+                    Some(Ok(Some(batch))) => batch,
+                    Some(Err(error)) => break Err(error),
+                    Some(Ok(None)) | None => break Ok(()),
+                };
             if mark == position.mark && changes.is_empty() {
                 self.health.expect_answer(self.log.flush(&position)).await?;
             } else {
@@ -256,7 +262,7 @@ impl<L: ChangeLog> Copier<'_, L> {
 
             self.has_broker_failed = false;
             self.health.works();
-            *backoff = Backoff::default();
+            backoff.reset();
         };
 
         // A watch from an earlier mark may hide a return whose `user.offline` the log has already.
@@ -325,14 +331,14 @@ fn retained_part(mark: &str, oldest: u64) -> String {
 }
 
 /// Changes with the mark after them.
-struct Batch {
+struct ChangeBatch {
     changes: Vec<Change>,
     mark: String,
 }
 
 /// Next changes of a watch; `None` after the last. Cancel-safe: nothing is waited for after the
 /// first line.
-async fn batch(stream: &mut ResponseStream) -> Result<Option<Batch>, CopyError> {
+async fn batch(stream: &mut AnswerStream) -> Result<Option<ChangeBatch>, CopyError> {
     let mut changes = Vec::new();
     let mut mark = None;
     let mut next = loop {
@@ -353,7 +359,7 @@ async fn batch(stream: &mut ResponseStream) -> Result<Option<Batch>, CopyError> 
             None
         };
     }
-    Ok(mark.map(|mark| Batch { changes, mark }))
+    Ok(mark.map(|mark| ChangeBatch { changes, mark }))
 }
 
 /// Reads a line of a watch, and returns the mark after it.

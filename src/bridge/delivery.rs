@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::backoff::Backoff;
+use crate::backoff::{self, BACKOFF};
 use crate::error::DeadLetterError;
 use crate::health::Health;
 use crate::message::Message;
@@ -413,7 +413,7 @@ impl Lanes {
 
         // The push that has failed a batch must not fail the next one.
         push.gathering = None;
-        let mut backoff = Backoff::default();
+        let mut backoff = BACKOFF;
         let mut unreached = None;
         let mut permit = None;
         // This guard keeps the bridge unready until the next attempt has ended.
@@ -436,7 +436,7 @@ impl Lanes {
             };
 
             counter!("switchboard_bridge_retries_total").increment(1);
-            backoff.pause().await;
+            backoff::pause(&mut backoff).await;
             if permit.is_none() {
                 permit = self.retries.acquire().await.ok();
             }
@@ -486,7 +486,7 @@ impl Lanes {
 
         if let Some(store_dead_letter) = store_dead_letter {
             let _permit = self.dead_letters.acquire().await;
-            let mut backoff = Backoff::default();
+            let mut backoff = BACKOFF;
             let mut _retrying = None;
             while let Err(error) = store_dead_letter(letter.clone()).await {
                 let error = error.to_string();
@@ -499,7 +499,7 @@ impl Lanes {
                     );
                 }
                 _retrying = Some(health.retrying("dead letters can't be stored", error));
-                backoff.pause().await;
+                backoff::pause(&mut backoff).await;
             }
         }
 

@@ -103,7 +103,7 @@ struct GoimRecord {
     message: Vec<u8>,
 }
 
-/// Path of [`goim`] whose answer waits for no socket. A process of 0.4.0 waits nevertheless.
+/// Path of [`goim`] whose answer waits for no socket.
 pub(crate) fn goim_without_wait(path: &str) -> String {
     path.replacen("?outcome=1&", "?outcome=queued&", 1)
 }

@@ -7,7 +7,7 @@
 //! - [`delivery`]: order, retries and dead letters, for every broker
 //! - [`changes`]: changes for a log of any broker
 //! - [`redis`], `kafka`: the brokers; [`error`]: their failures
-//! - [`api`], [`health`], [`listener`]: client of the API, readiness, metrics
+//! - [`api`], [`health`], [`listener`]: requests to the API, readiness, metrics
 
 pub mod api;
 mod backoff;
@@ -30,9 +30,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use switchboard_client::Client;
 use tokio_util::sync::CancellationToken;
 
-use api::{Api, ApiTarget};
+use api::Api;
 use changes::ChangesRequest;
 use delivery::{DeadLetterFn, Sink};
 use error::BrokerError;
@@ -80,10 +81,10 @@ impl Broker {
 }
 
 impl Bridge {
-    /// Creates a bridge to these APIs, of which there is at least one.
-    pub fn new(apis: Vec<ApiTarget>, rules: Rules, changes: ChangesRequest) -> Self {
+    /// Creates a bridge to the APIs of this client.
+    pub fn new(client: Client, rules: Rules, changes: ChangesRequest) -> Self {
         let health = Health::default();
-        let api = Arc::new(Api::new(apis, health.part("API")));
+        let api = Arc::new(Api::new(client, health.part("API")));
         Self {
             api,
             rules: Arc::new(rules),

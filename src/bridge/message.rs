@@ -9,7 +9,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::value::RawValue;
-use switchboard_runtime::net::decode_marked;
+use switchboard_runtime::net::decode_text;
 
 /// Message of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -129,10 +129,7 @@ fn string(text: &str) -> Box<RawValue> {
 
 /// Text in UTF-8, or with a byte-order mark also in UTF-16.
 fn text_of(bytes: &[u8]) -> Option<Cow<'_, str>> {
-    match decode_marked(bytes) {
-        Some(text) => Some(Cow::Owned(text)),
-        None => std::str::from_utf8(bytes).ok().map(Cow::Borrowed),
-    }
+    decode_text(bytes).ok()
 }
 
 /// Value at a path in a JSON object. A name may itself contain dots.

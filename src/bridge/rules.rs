@@ -11,8 +11,8 @@ use switchboard_api::pusher::names::connection_of;
 use switchboard_client::apis::encoded;
 use switchboard_client::gathering::Waits;
 use switchboard_directory::ConnectionId;
-use switchboard_wire::bodies::PushBody;
-use switchboard_wire::bodies::hex;
+use switchboard_wire::http::PushBody;
+use switchboard_wire::http::hex;
 use switchboard_wire::peer::Ack;
 
 use crate::formats::{self, GoimError, SocketIoError};

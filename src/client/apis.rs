@@ -1,12 +1,17 @@
 //! APIs of one cluster: the order in which a request tries them, and the names in its URL.
 //!
-//! The SDK, the command line, the bridges and the development cluster all fail over in this way.
-//! Each decides itself which failure allows another attempt.
+//! The SDK and the development cluster fail over in this way. The command line and the bridges send
+//! their requests with a [`RawClient`].
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+pub use crate::http_api::{
+    AnswerStream, ApiRequest, NoAnswer, NoAnswerKind, OpenAnswer, RawClient, Response, Transport,
+    WATCH_SILENCE_MAX,
+};
 
 /// All characters except the unreserved ones of RFC 3986, so that any name fits into a segment of a
 /// path or a value of a query.

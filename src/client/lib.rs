@@ -1,7 +1,6 @@
 //! Rust SDK of Switchboard, a connection directory for WebSocket clusters.
 //!
-//! - [`Client`]: looks up users, pushes and reads messages, calls clients, watches changes
-//! - [`Worker`]: owns names in the cluster, and gets the messages for them
+//! A [`Client`] looks up users, pushes and reads messages, calls clients and watches changes.
 //!
 //! ```no_run
 //! use switchboard_client::{Client, Error, Push, To};
@@ -23,15 +22,12 @@
 //! # Feature `registry`
 //!
 //! It adds `Registry`, which connects the sockets of your own WebSocket server to the cluster.
-//!
-//! # Feature `directory`
-//!
-//! It adds the client of directory nodes, `Directory`, with the streams (`peer`) and formats
-//! (`wire`) between the processes of a cluster.
+//! With a registry, a process can also own names, and gets the messages for them.
 
 // Shared with the program; no part of the API of the SDK.
 #[doc(hidden)]
 pub mod apis;
+#[cfg(feature = "registry")]
 mod clock;
 #[doc(hidden)]
 pub mod gathering;
@@ -41,7 +37,6 @@ mod random;
 pub mod registry;
 #[cfg(feature = "simulation")]
 mod simulated;
-mod worker;
 
 pub use http_api::{
     Answer, Call, CallError, Change, ChangeKind, Checked, Client, ClientBuilder, ConnectionFilter,
@@ -49,18 +44,14 @@ pub use http_api::{
     UserTopics, Watch, WatchItem,
 };
 #[cfg(feature = "registry")]
+pub use registry::names::{Claim, ClaimError, Loss, Message, OwnedName};
+#[cfg(feature = "registry")]
 pub use registry::{Registration, Registry};
-#[cfg(feature = "directory")]
-pub use switchboard_peer::{
-    AppReplica, Cause, Directory, KeyRing, RevokedTokens, Settings, Stamper, Trouble, WatchStream,
-    lease, links as peer,
-};
-pub use switchboard_wire as wire;
-pub use wire::http::{
-    ConnectionBody as Connection, DisconnectAnswer, DisconnectBody as Disconnect, ErrorCode,
-    HandlerError, MemberRuleInfo as MemberRule, MessagePage, MetaAnswer, OwnerBody as Owner,
-    PushAnswer, PushOutcome, PushTarget as PushResult, ReplyError, RuleTopics,
+pub use switchboard_wire::http::{
+    Applied, CallResponse, ConnectionBody as Connection, ConnectionList, DisconnectAnswer,
+    DisconnectBody as Disconnect, ErrorBody, ErrorCode, ErrorDetail, HandlerError,
+    MemberRuleInfo as MemberRule, MessagePage, MetaAnswer, OwnerBody as Owner, PushAnswer,
+    PushOutcome, PushTarget as PushResult, RawValueEq, ReplyError, RuleTopics,
     StoredMessageBody as StoredMessage, TargetStatus, TopicUsers, UserBody as User, UserPushed,
     UsersPushAnswer,
 };
-pub use worker::{Claim, ClaimError, Loss, Message, OwnedName, Worker, WorkerBuilder};

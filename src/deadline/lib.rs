@@ -1,7 +1,9 @@
-//! Deadline of a wait.
+//! Deadline of a wait, and pauses between attempts.
 //!
 //! A timeout inside a loop or a branch of a `select!` restarts in each round, so other events
 //! prolong the wait. A deadline is fixed when the wait begins.
+
+mod backoff;
 
 use std::future::Future;
 use std::io;
@@ -9,6 +11,8 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use tokio::time::{Instant, sleep_until, timeout_at};
+
+pub use backoff::Backoff;
 
 /// Substitute for a wait that exceeds the range of the clock.
 const FAR_OFF: Duration = Duration::from_secs(30 * 365 * 24 * 3600);

@@ -13,21 +13,18 @@ use super::limits;
 use super::members::MemberCommand;
 use super::revocations::Revocation;
 use super::rules::RuleCommand;
-use super::scope::has_rule_marker;
 use super::webhooks::{DeadLetter, Secret, Webhook, WebhookReport};
 
 /// Format of entries and states of the first releases. All later ones read it, too.
 pub const FORMAT_3: u8 = 3;
 
-/// Format with revoked tokens, delayed webhooks and user ids above 128 bytes. Entries and states
-/// have this format only if they use one of these, so that an earlier release can read all others.
+/// Format with revoked tokens, delayed webhooks and user ids above 128 bytes.
 pub const FORMAT_4: u8 = 4;
 
-/// Format with keys of services, audit records and encrypted secrets of webhooks. Used like
-/// [`FORMAT_4`].
+/// Format with keys of services, audit records and encrypted secrets of webhooks.
 pub const FORMAT_5: u8 = 5;
 
-/// Format with apps, their names and their members. Used like [`FORMAT_4`].
+/// Format with apps, their names and their members.
 pub const FORMAT_6: u8 = 6;
 
 /// Format of entries that forget the names of former gateways. They only remove records, so no
@@ -35,10 +32,9 @@ pub const FORMAT_6: u8 = 6;
 pub const FORMAT_7: u8 = 7;
 
 /// Format with encrypted credentials in URLs, and with a share of each bounded list for every app.
-/// Used like [`FORMAT_4`].
 pub const FORMAT_8: u8 = 8;
 
-/// Format with message rules and the choice of a message store. Used like [`FORMAT_4`].
+/// Format with message rules and the choice of a message store.
 pub const FORMAT_9: u8 = 9;
 
 /// Format in which a takeover needs no room in its app. Nodes must decide each entry alike, also
@@ -46,10 +42,10 @@ pub const FORMAT_9: u8 = 9;
 /// of the embedded store with its messages.
 pub const FORMAT_10: u8 = 10;
 
-/// Format with the attachments of session streams. Used like [`FORMAT_4`].
+/// Format with the attachments of session streams.
 pub const FORMAT_11: u8 = 11;
 
-/// Format with member rules and their members. Used like [`FORMAT_4`].
+/// Format with member rules and their members.
 pub const FORMAT_12: u8 = 12;
 
 /// Entry of the replicated log, with commands of many gateways. They are applied in order, and all
@@ -160,9 +156,7 @@ pub enum Command {
         /// Time that a user has to stay offline, in ms.
         offline_after_ms: u32,
     },
-    /// Marks the state as one of format 5, so that an earlier release refuses it. Comes before a
-    /// webhook whose secret is encrypted: an earlier release would sign with the encrypted text.
-    /// The commands below do so, too.
+    /// Marks the state as one of format 5. The commands below do so, too.
     AdoptForm5,
     /// Stores a new key.
     PutKey(ApiKey),
@@ -195,8 +189,7 @@ pub enum Command {
         /// Names to remove.
         names: Vec<Arc<str>>,
     },
-    /// Marks the state as one of format 8. Comes before a URL with encrypted credentials, which an
-    /// earlier release would send as they are.
+    /// Marks the state as one of format 8.
     AdoptForm8,
     /// Replaces a URL, usually by the same one with encrypted credentials.
     SealUrl {
@@ -458,29 +451,6 @@ impl Batch {
             | Op::MembersReported { .. } => 1,
         };
         self.ops.iter().map(cost).sum()
-    }
-
-    /// Whether the batch has a report of members, or a membership of a rule.
-    pub fn has_members(&self) -> bool {
-        self.ops.iter().any(|op| match op {
-            Op::Join { topics } | Op::Leave { topics } => {
-                topics.iter().any(|name| has_rule_marker(name))
-            }
-            other => other.is_report(),
-        })
-    }
-
-    /// Removes all that needs format 12. Each operation keeps its place and its kind of outcome.
-    pub fn strip_members(&mut self) {
-        for op in &mut self.ops {
-            match op {
-                Op::Join { topics } | Op::Leave { topics } => {
-                    topics.retain(|name| !has_rule_marker(name))
-                }
-                Op::MembersReported { .. } => *op = Op::Join { topics: Vec::new() },
-                Op::Register(_) | Op::Unregister { .. } | Op::Meta { .. } => {}
-            }
-        }
     }
 }
 

@@ -32,19 +32,9 @@ impl ConnectionMap {
         is_new
     }
 
-    /// Like [`Self::put`] for many connections, and faster if they are in order. For each new one,
-    /// `on_new` gets what [`Self::epochs_of`] its user was before.
-    pub fn extend(
-        &mut self,
-        connections: &[(ConnectionId, Arc<Connection>)],
-        mut on_new: impl FnMut(Vec<Epoch>),
-    ) {
-        self.load(&connections.into(), |_| true, |_, epochs| on_new(epochs));
-    }
-
-    /// Like [`Self::extend`], for the connections of the sessions that `is_wanted` selects.
-    /// `on_new` also gets the session of the new connection.
-    #[doc(hidden)]
+    /// Like [`Self::put`] for the connections of the sessions that `is_wanted` selects, and faster
+    /// if they are in order. For each new one, `on_new` gets its session, and what
+    /// [`Self::epochs_of`] its user was before.
     pub fn load(
         &mut self,
         connections: &ConnectionList<'_>,
@@ -231,7 +221,12 @@ mod tests {
             }
 
             let mut reported = Vec::new();
-            bulk.extend(&added, |epochs| reported.push(epochs));
+            let list = added.iter().map(|(id, of)| (*id, of.as_ref().into()));
+            bulk.load(
+                &ConnectionList(list.collect()),
+                |_| true,
+                |_, epochs| reported.push(epochs),
+            );
             let mut expected = Vec::new();
             for (id, connection) in &added {
                 let epochs = single.epochs_of(&connection.user);

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use serde::Deserialize;
 
 use super::ids::{ConnectionId, Epoch};
-use super::outcome::Connection;
 use super::packed::{ConnectionRef, put_varint};
 use super::snapshot;
 use super::state::Directory;
@@ -49,15 +48,6 @@ impl<'a> ConnectionList<'a> {
     }
 }
 
-impl<'a> From<&'a [(ConnectionId, Arc<Connection>)]> for ConnectionList<'a> {
-    fn from(connections: &'a [(ConnectionId, Arc<Connection>)]) -> Self {
-        let borrowed = connections
-            .iter()
-            .map(|(id, connection)| (*id, connection.as_ref().into()));
-        Self(borrowed.collect())
-    }
-}
-
 /// Reads a page of [`Directory::pack_topics`] as pairs of name and session.
 ///
 /// # Errors
@@ -76,7 +66,6 @@ pub fn read_topics(mut page: &[u8]) -> Result<Vec<(&str, Epoch)>, InvalidPage> {
 impl Directory {
     /// Appends the live connections after `after` to a page, until the page has `bytes` bytes.
     /// Returns the last of them, unless they have run out before that.
-    #[doc(hidden)]
     pub fn pack_connections(
         &self,
         after: Option<ConnectionId>,
@@ -95,8 +84,7 @@ impl Directory {
         None
     }
 
-    /// Like [`Self::pack_connections`], for [`Self::topics_and_members`].
-    #[doc(hidden)]
+    /// Like [`Self::pack_connections`], for memberships and then topics.
     pub fn pack_topics(
         &self,
         after: Option<&str>,

@@ -333,7 +333,6 @@ impl Directory {
     }
 
     /// Whether any first key was stored.
-    #[doc(hidden)]
     pub fn had_first_key(&self) -> bool {
         !self.first_keys.is_empty()
     }

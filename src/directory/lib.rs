@@ -11,7 +11,6 @@
 //!   stay in memory until they are reclaimed, but no reader, outcome or event shows them.
 //! - All counts match the contents.
 
-mod aliases;
 mod apps;
 mod attachments;
 mod audit;
@@ -20,7 +19,6 @@ mod batch;
 mod changes;
 mod command;
 mod connection_map;
-#[doc(hidden)]
 pub mod copy;
 mod drains;
 mod expiring;
@@ -61,7 +59,6 @@ mod user_connections;
 mod users;
 mod webhooks;
 
-pub use aliases::{FORM_3, FORM_4, FORM_5, FORM_6, FORM_7, FORM_8, FORM_9, FORM_10, FORM_11};
 pub use apps::app::{App, AppChange, AppEvent, AppSettings, AppWebhook, Apps};
 pub use apps::outbox::{AppOutbox, AppOutboxes, ReceiverProgress, ReceiverReport, add_changes};
 pub use apps::{AppCommand, AppRefused, ChannelChange, Movement};

@@ -9,6 +9,7 @@ use super::attachments::{AttachRefused, Attachment};
 use super::command::{Ban, DrainPlan, GatewayAddresses, Per, Reason, Release};
 use super::ids::{ConnectionId, Epoch, Revision};
 use super::keys::KeyRefused;
+use super::members::MemberEvent;
 use super::revocations::{Revocation, RevocationRefused};
 use super::rules::RuleRefused;
 use super::state::Directory;
@@ -25,6 +26,8 @@ pub struct Applied {
     pub ends: Vec<SessionEnd>,
     /// Changes of channels in apps with webhooks, in order.
     pub channel_changes: Vec<ChannelChange>,
+    /// Changes of the members under rules, in order.
+    pub member_events: Vec<MemberEvent>,
 }
 
 /// Session that an entry ended, with the state from which its connections can be listed.
@@ -435,7 +438,7 @@ pub struct Session {
     pub lease_ms: u32,
     /// Addresses of the gateway.
     pub addresses: GatewayAddresses,
-    /// Stream on which the process gets its pushes. Released formats of a session have no place for
+    /// Stream on which the process gets its pushes. Stored formats of a session have no place for
     /// it, so snapshots and watches have it in a record of its own.
     #[serde(skip)]
     pub attachment: Option<Arc<Attachment>>,

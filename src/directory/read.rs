@@ -275,18 +275,15 @@ impl Directory {
             .collect()
     }
 
-    /// Topics of a live session ordered by name, starting after the topic `after`. The first call
-    /// after a change copies all topics; [`Self::topics`] and [`Self::sessions_of`] do not.
+    /// Topics of a live session ordered by name, starting after the topic `after`.
     pub fn topics_of(
         &self,
         epoch: Epoch,
         after: Option<&Arc<str>>,
-    ) -> impl Iterator<Item = &Arc<str>> {
+    ) -> impl Iterator<Item = &str> + use<'_> {
         let alive = self.sessions.contains_key(&epoch);
-        let pairs = alive.then(|| self.topics.unpacked()).into_iter().flatten();
-        pairs
-            .filter(move |(topic, of)| *of == epoch && Some(topic) > after)
-            .map(|(topic, _)| topic)
+        let topics = alive.then(|| self.topics.of_session(epoch, after));
+        topics.into_iter().flatten()
     }
 
     /// Topics that an ended session had, each as an [`Event::TopicLeft`]. The counterpart of

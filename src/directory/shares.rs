@@ -5,7 +5,7 @@
 //! all together have [`SHARES`] times as much.
 
 use super::command::FORMAT_8;
-use super::limits::{AUDIT_RECORDS_MAX, BANS_MAX, KEYS_MAX, REVOCATIONS_MAX, SHARES, WEBHOOKS_MAX};
+use super::limits::SHARES;
 use super::state::Directory;
 
 impl Directory {
@@ -22,27 +22,13 @@ impl Directory {
             max
         }
     }
-
-    /// Whether apps are about to compete for a list, so that the state should have format 8.
-    pub fn needs_shares(&self) -> bool {
-        let lists = [
-            (self.bans.len(), BANS_MAX),
-            (self.revocations.len(), REVOCATIONS_MAX),
-            (self.keys.len(), KEYS_MAX),
-            (self.webhooks.len(), WEBHOOKS_MAX),
-            (self.audit.len(), AUDIT_RECORDS_MAX),
-        ];
-
-        self.format() < FORMAT_8
-            && !self.apps.is_empty()
-            && lists.iter().any(|(all, max)| 4 * all >= 3 * max)
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
+    use crate::limits::{AUDIT_RECORDS_MAX, BANS_MAX, KEYS_MAX, REVOCATIONS_MAX, WEBHOOKS_MAX};
     use crate::scope::scoped;
     use crate::{
         ApiKey, App, AppCommand, AuditRecord, Ban, Command, Entry, KeyHash, Outcome, Role, Secret,
@@ -157,7 +143,6 @@ mod tests {
 
     fn check_shares(command: fn(&str, u64) -> Command, max: usize) {
         let mut directory = with_apps();
-        assert!(!directory.needs_shares());
         assert_eq!(
             [
                 fill(&mut directory, "a", command),
@@ -165,14 +150,12 @@ mod tests {
             ],
             [max, 0]
         );
-        assert!(directory.needs_shares());
         apply(&mut directory, Command::AdoptForm8);
         let mut directory = reread(&directory);
         assert_eq!(
             APPS.map(|app| fill(&mut directory, app, command)),
             [0, max, max, max, 0]
         );
-        assert!(!reread(&directory).needs_shares());
     }
 
     #[test]

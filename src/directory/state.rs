@@ -77,15 +77,14 @@ pub struct Directory {
     /// Members of the topics that `member_rules` cover.
     pub(super) rule_members: MemberTable,
     pub(super) member_rules: Arc<MemberRules>,
-    /// Events of the latest entry, until they are taken. The released [`Applied`] lacks them.
+    /// Events of the entry that is being applied; empty between entries.
     pub(super) member_events: Vec<MemberEvent>,
     /// Whether the state went to format 9 before its first app, and has had no app since.
     pub(super) is_before_apps: bool,
     pub(super) rules: Arc<MessageRules>,
     /// Changes by the entry that is being applied; empty between entries.
     pub(super) channel_changes: Vec<ChannelChange>,
-    /// Newest format of all applied entries, or 0. Earlier releases have the same state if it is
-    /// theirs.
+    /// Newest format of all applied entries, or 0.
     pub(super) newest_format: u8,
     /// Number of connections of live sessions.
     pub(super) live: u64,
@@ -110,7 +109,6 @@ impl Directory {
         );
         self.revision = revision;
         self.raise_format(entry.state_format());
-        self.member_events.clear();
 
         let mut applied = Applied::default();
         let mut opens = 0;
@@ -197,6 +195,7 @@ impl Directory {
             applied.outcomes.push(outcome);
         }
 
+        applied.member_events = std::mem::take(&mut self.member_events);
         applied.channel_changes = std::mem::take(&mut self.channel_changes);
         self.store_changes(entry.at_ms, &applied.channel_changes);
         applied
@@ -220,8 +219,8 @@ impl Directory {
         self.revision = revision;
     }
 
-    /// Whether a user id is valid in this state. Earlier releases refuse ids above 128 bytes, so
-    /// these are valid only if no such release can share the log.
+    /// Whether a user id is valid in this state. An old log must replay with the limits that its
+    /// entries had.
     pub(super) fn is_user(&self, name: &str) -> bool {
         match self.format() {
             FORMAT_6.. => scope::is_valid(name, is_user),

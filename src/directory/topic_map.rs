@@ -4,7 +4,7 @@
 //! topics.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use imbl::OrdMap;
 
@@ -20,9 +20,6 @@ pub struct Topic {
     /// Epochs of the sessions, in order.
     pub sessions: Vec<Epoch>,
 }
-
-/// Topic and session.
-type Unpacked = (Arc<str>, Epoch);
 
 /// Size of the filter of sessions in a leaf. With 35 sessions, 3 % of the others seem to be there.
 const FILTER_WORDS: usize = 4;
@@ -49,8 +46,6 @@ pub struct TopicMap {
     count: u64,
     /// Number of distinct topics of each app but the default one.
     app_counts: OrdMap<Arc<str>, u64>,
-    /// Copy of all pairs for the released methods that lend them, until the next change.
-    unpacked: OnceLock<Arc<[Unpacked]>>,
 }
 
 impl TopicMap {
@@ -62,7 +57,6 @@ impl TopicMap {
         };
 
         self.count_pairs(epoch, 1);
-        self.unpacked.take();
         if self.is_alone(pair, name_use) {
             self.count_topic(topic);
         }
@@ -105,7 +99,6 @@ impl TopicMap {
             // The run is empty if the map has its first pair.
             start += length.max(1);
         }
-        self.unpacked.take();
     }
 
     /// Counts new pairs for their sessions. A small table sums them up first, because most pairs
@@ -189,7 +182,6 @@ impl TopicMap {
         if of_session.count == 0 {
             self.by_session.remove(&epoch);
         }
-        self.unpacked.take();
 
         let was_last = self.is_alone(pair, name_use);
         self.count -= u64::from(was_last);
@@ -278,15 +270,6 @@ impl TopicMap {
         self.from("")
     }
 
-    /// All pairs in order. The first call after a change copies them.
-    pub(super) fn unpacked(&self) -> &[Unpacked] {
-        self.unpacked.get_or_init(|| {
-            self.iter()
-                .map(|(topic, epoch)| (topic.into(), epoch))
-                .collect()
-        })
-    }
-
     /// Sessions with topics, in order.
     pub(super) fn epochs(&self) -> impl Iterator<Item = Epoch> {
         self.by_session.keys().copied()
@@ -371,7 +354,7 @@ mod tests {
     use super::*;
     use crate::scope::stored;
 
-    fn random_pair(rng: &mut fastrand::Rng, first: usize) -> Unpacked {
+    fn random_pair(rng: &mut fastrand::Rng, first: usize) -> (Arc<str>, Epoch) {
         let n = first + rng.usize(0..60);
         let width = if n.is_multiple_of(97) { 1700 } else { n % 90 };
         let topic = stored(
@@ -422,7 +405,10 @@ mod tests {
             }
 
             map.check().unwrap();
-            assert!(map.unpacked().iter().eq(&model));
+            assert!(
+                map.iter()
+                    .eq(model.iter().map(|(topic, epoch)| (&**topic, *epoch)))
+            );
             let of_app = map
                 .grouped("", |_| true)
                 .filter(|of| app_of(&of.topic).is_some());

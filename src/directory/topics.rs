@@ -17,22 +17,7 @@ impl Directory {
         self.topics.count_of(app)
     }
 
-    /// Memberships and then topics with their sessions, ordered by name and starting after `after`.
-    /// These are all that a copy of the directory needs.
-    pub fn topics_and_members(&self, after: Option<&Arc<str>>) -> impl Iterator<Item = Topic> {
-        let first = after.map_or("", |after| after);
-        let topics = self
-            .topics
-            .grouped(first, |epoch| self.sessions.contains_key(&epoch));
-
-        self.members
-            .pairs
-            .grouped(first, |_| true)
-            .chain(topics)
-            .skip_while(move |of| Some(&of.topic) == after)
-    }
-
-    /// The part of [`Self::topics_and_members`] that belongs to one topic.
+    /// Memberships in one topic and then that topic, each with its sessions.
     pub fn topic_and_members(&self, topic: &Arc<str>) -> impl Iterator<Item = Topic> {
         let (app, channel) = scope::split(topic);
         let members = app

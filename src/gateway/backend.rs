@@ -6,7 +6,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use switchboard_api::nodes::NodeClients;
 use switchboard_api::{
-    Backend, Feed, FeedError, FeedRequest, ForwardedResponse, History, OfflineUsers, OpenBatches,
+    AccessBackend, Backend, BackendRole, DeliveryBackend, DirectoryBackend, Feed, FeedError,
+    FeedRequest, ForwardedResponse, GatewayRole, History, OfflineUsers, OpenBatches,
 };
 use switchboard_directory::{
     ApiKey, Apps, Epoch, KeyHash, MemberRules, Members, Revision, Session,
@@ -20,9 +21,9 @@ use switchboard_push::{
     Sequence,
 };
 use switchboard_runtime::clock::millis;
-use switchboard_wire::bodies::{Info, cluster_id};
-use switchboard_wire::delivery::Batch;
+use switchboard_wire::delivery::SmallList;
 use switchboard_wire::detached::ExplicitEnd;
+use switchboard_wire::http::{Info, cluster_id};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, MissedPushes, Who};
 use switchboard_wire::process_report::ProcessReport;
 use switchboard_wire::request::DirectoryRequest;
@@ -59,8 +60,8 @@ pub(super) struct GatewayBackend {
 }
 
 impl Backend for GatewayBackend {
-    fn view(&self) -> &dyn View {
-        &*self.peers.replica
+    fn role(&self) -> BackendRole<'_> {
+        BackendRole::Gateway(self)
     }
 
     fn info(&self) -> Info {
@@ -83,10 +84,6 @@ impl Backend for GatewayBackend {
         self.peers.report()
     }
 
-    fn protocol_of(&self, session: &Session) -> Option<u8> {
-        self.peers.links.version_of(session)
-    }
-
     fn shut_out(&self) -> Option<String> {
         None
     }
@@ -95,12 +92,14 @@ impl Backend for GatewayBackend {
         self.peers.readiness.node_progress()
     }
 
+    fn nodes(&self) -> Option<&NodeClients> {
+        Some(&self.nodes)
+    }
+}
+
+impl AccessBackend for GatewayBackend {
     fn key(&self, hash: &KeyHash) -> Result<Option<Arc<ApiKey>>, String> {
         self.directory.keys().key(hash)
-    }
-
-    fn revoked_key(&self, hash: &KeyHash) -> Option<Arc<str>> {
-        self.directory.keys().revoked(hash)
     }
 
     fn keys(&self) -> Result<Vec<Arc<ApiKey>>, String> {
@@ -111,28 +110,18 @@ impl Backend for GatewayBackend {
         self.directory.apps().current()
     }
 
-    fn member_rules(&self) -> Arc<MemberRules> {
-        self.directory.member_rules().current()
-    }
-
     fn access_changes(&self) -> watch::Receiver<()> {
         self.directory.access_changes().subscribe()
-    }
-
-    fn nodes(&self) -> Option<&NodeClients> {
-        Some(&self.nodes)
     }
 
     fn has_had_apps(&self) -> bool {
         self.directory.apps().is_in_use()
     }
+}
 
-    fn members<'a>(&'a self, topics: &'a [Arc<str>]) -> BoxFuture<'a, Option<Members>> {
-        Box::pin(self.peers.replica.members(topics))
-    }
-
-    fn occupied(&self, prefix: &str) -> Option<Vec<Arc<str>>> {
-        self.peers.replica.occupied(prefix)
+impl DirectoryBackend for GatewayBackend {
+    fn view(&self) -> &dyn View {
+        &*self.peers.replica
     }
 
     fn ask(&self, request: DirectoryRequest) -> BoxFuture<'_, Result<Answer, Failure>> {
@@ -168,7 +157,72 @@ impl Backend for GatewayBackend {
         })
     }
 
-    fn push<'a>(&'a self, requests: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>> {
+    fn member_rules(&self) -> Arc<MemberRules> {
+        self.directory.member_rules().current()
+    }
+
+    fn feed(&self, request: FeedRequest) -> BoxFuture<'_, Result<Feed, FeedError>> {
+        Box::pin(async move {
+            let files = self.settings.api.listener.files.as_ref();
+            let feed = feed::open(&self.directory, &self.nodes, files, &request).await?;
+
+            // The node has found the app by its id. This gateway has to know whether that is still
+            // the app of the caller.
+            if request.app().is_some() {
+                let confirmed = self.view().refresh(LINEARIZE_MAX).await;
+                confirmed.map_err(|stale| FeedError::Unavailable(stale.to_string()))?;
+            }
+            Ok(feed)
+        })
+    }
+
+    fn history<'a>(
+        &'a self,
+        user: &'a str,
+        revision: Revision,
+    ) -> BoxFuture<'a, Result<History, FeedError>> {
+        Box::pin(async move { feed::history(&self.directory, &self.nodes, user, revision).await })
+    }
+
+    fn last_seen<'a>(
+        &'a self,
+        users: &'a [&'a str],
+        revision: Revision,
+        alone: bool,
+    ) -> BoxFuture<'a, Vec<Option<u64>>> {
+        Box::pin(async move {
+            if alone {
+                return vec![None; users.len()];
+            }
+
+            let mut seen = Vec::with_capacity(users.len());
+            for chunk in users.chunks(USERS_PER_REQUEST) {
+                let request = DirectoryRequest::LastSeen {
+                    users: chunk.iter().map(|user| Arc::from(*user)).collect(),
+                    revision,
+                };
+                match self.directory.ask(request, LAST_SEEN_WITHIN).await {
+                    Ok(Answer::LastSeen(times)) if times.len() == chunk.len() => seen.extend(times),
+                    _ => break,
+                }
+            }
+
+            seen.resize(users.len(), None);
+            seen
+        })
+    }
+
+    fn members<'a>(&'a self, topics: &'a [Arc<str>]) -> BoxFuture<'a, Option<Members>> {
+        Box::pin(self.peers.replica.members(topics))
+    }
+
+    fn occupied(&self, prefix: &str) -> Option<Vec<Arc<str>>> {
+        self.peers.replica.occupied(prefix)
+    }
+}
+
+impl DeliveryBackend for GatewayBackend {
+    fn push<'a>(&'a self, requests: &'a [PushRequest]) -> BoxFuture<'a, SmallList<PushResult>> {
         Box::pin(self.pushes().push(&self.router, requests))
     }
 
@@ -207,10 +261,6 @@ impl Backend for GatewayBackend {
         self.router.store()
     }
 
-    fn carrier(&self) -> Option<&Arc<Carrier>> {
-        Some(&self.peers.carrier)
-    }
-
     fn pushes(&self) -> &PushTally {
         &self.peers.pushes
     }
@@ -224,63 +274,22 @@ impl Backend for GatewayBackend {
     ) -> BoxFuture<'a, Option<GatewayAnswer>> {
         Box::pin(async move { queries::ask(&self.peers, epoch, session, ask, within).await })
     }
+}
 
-    fn feed(&self, request: FeedRequest) -> BoxFuture<'_, Result<Feed, FeedError>> {
-        Box::pin(async move {
-            let files = self.settings.api.listener.files.as_ref();
-            let feed = feed::open(&self.directory, &self.nodes, files, &request).await?;
+impl GatewayRole for GatewayBackend {
+    fn carrier(&self) -> &Arc<Carrier> {
+        &self.peers.carrier
+    }
 
-            // The node has found the app by its id. This gateway has to know whether that is still
-            // the app of the caller.
-            if request.app().is_some() {
-                let confirmed = self.view().refresh(LINEARIZE_MAX).await;
-                confirmed.map_err(|stale| FeedError::Unavailable(stale.to_string()))?;
-            }
-            Ok(feed)
-        })
+    fn revoked_key(&self, hash: &KeyHash) -> Option<Arc<str>> {
+        self.directory.keys().revoked(hash)
     }
 
     fn pass_on<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<ForwardedResponse, FeedError>> {
         Box::pin(async move { feed::pass_on(&self.directory, &self.nodes, path).await })
     }
 
-    fn history<'a>(
-        &'a self,
-        user: &'a str,
-        revision: Revision,
-    ) -> BoxFuture<'a, Result<History, FeedError>> {
-        Box::pin(async move { feed::history(&self.directory, &self.nodes, user, revision).await })
-    }
-
     fn offline_at_next_read(&self, users: &[Arc<str>]) -> Option<oneshot::Receiver<OfflineUsers>> {
         self.peers.replica.offline_at_next_read(users)
-    }
-
-    fn last_seen<'a>(
-        &'a self,
-        users: &'a [&'a str],
-        revision: Revision,
-        alone: bool,
-    ) -> BoxFuture<'a, Vec<Option<u64>>> {
-        Box::pin(async move {
-            if alone {
-                return vec![None; users.len()];
-            }
-
-            let mut seen = Vec::with_capacity(users.len());
-            for chunk in users.chunks(USERS_PER_REQUEST) {
-                let request = DirectoryRequest::LastSeen {
-                    users: chunk.iter().map(|user| Arc::from(*user)).collect(),
-                    revision,
-                };
-                match self.directory.ask(request, LAST_SEEN_WITHIN).await {
-                    Ok(Answer::LastSeen(times)) if times.len() == chunk.len() => seen.extend(times),
-                    _ => break,
-                }
-            }
-
-            seen.resize(users.len(), None);
-            seen
-        })
     }
 }

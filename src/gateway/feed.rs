@@ -1,10 +1,7 @@
 //! Feeds and histories of changes, served by a directory node: the replica of a gateway has no
 //! past.
 
-mod topic_filter;
-
 use std::fmt::Display;
-use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,11 +18,9 @@ use switchboard_peer::Directory;
 use switchboard_runtime::net::FileShare;
 use switchboard_runtime::net::http::{Response, ResponseStream};
 use switchboard_runtime::random;
-use switchboard_wire::bodies::HistoryBody;
+use switchboard_wire::http::HistoryBody;
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
-
-use topic_filter::TopicFilter;
 
 /// Longest wait for the start of a feed. The node may first have to confirm its state.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -59,12 +54,7 @@ pub(super) async fn open(
         .map(|files| files.take().ok_or_else(no_file))
         .transpose()?;
 
-    let mut feed = first_answer(directory, http, |api| open_at(api, request)).await?;
-    if let Some(pattern) = &request.topic {
-        let from = request.from.map_or(0, |(revision, _)| revision);
-        let mut filter = TopicFilter::new(pattern.clone(), from);
-        feed = Box::pin(feed.filter_map(move |item| ready(filter.pass(item))));
-    }
+    let feed = first_answer(directory, http, |api| open_at(api, request)).await?;
 
     // The closure owns the permit of the file, which so lasts as long as the feed.
     Ok(Box::pin(feed.inspect(move |_| {

@@ -43,15 +43,7 @@ struct Handles {
     cache_staleness: Gauge,
     cache_stale: Gauge,
     cache_users: Gauge,
-    acked: Counter,
-    written: Counter,
-    gone: Counter,
-    fenced: Counter,
-    slow: Counter,
-    unreachable: Counter,
-    timeout: Counter,
-    queued: Counter,
-    refused: Counter,
+    targets: [Counter; TargetStatus::ALL.len()],
     dropped: Counter,
     volatile_drops: Counter,
     bounds_reads: Counter,
@@ -147,15 +139,7 @@ impl GatewayMetrics {
             cache_staleness: gauge!("switchboard_cache_staleness_seconds", "process" => p()),
             cache_stale: gauge!("switchboard_cache_stale", "process" => p()),
             cache_users: gauge!("switchboard_cache_users", "process" => p()),
-            acked: target("acked"),
-            written: target("written"),
-            gone: target("gone"),
-            fenced: target("fenced"),
-            slow: target("slow"),
-            unreachable: target("unreachable"),
-            timeout: target("timeout"),
-            queued: target("queued"),
-            refused: target("refused"),
+            targets: TargetStatus::ALL.map(|status| target(status.as_str())),
             dropped: counter!("switchboard_gateway_dropped_messages_total", "process" => p()),
             volatile_drops: counter!("switchboard_gateway_volatile_drops_total", "process" => p()),
             bounds_reads: reads("bounds"),
@@ -432,18 +416,7 @@ impl GatewayMetrics {
 
     /// Counts the result of a delivery to one connection of this gateway.
     pub(super) fn targets(&self, status: TargetStatus, count: u64) {
-        let counter = match status {
-            TargetStatus::Acked => &self.0.acked,
-            TargetStatus::Written => &self.0.written,
-            TargetStatus::Gone => &self.0.gone,
-            TargetStatus::Fenced => &self.0.fenced,
-            TargetStatus::Slow => &self.0.slow,
-            TargetStatus::Unreachable => &self.0.unreachable,
-            TargetStatus::Timeout => &self.0.timeout,
-            TargetStatus::Queued => &self.0.queued,
-            TargetStatus::Refused => &self.0.refused,
-        };
-        counter.increment(count);
+        self.0.targets[status as usize].increment(count);
     }
 }
 

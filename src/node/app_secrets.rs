@@ -7,7 +7,6 @@ use switchboard_directory::{App, AppChange, Apps, Revision, Secret};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::secrets::{ClusterSecrets, is_sealed};
 
-use crate::log::format_upgrade::FormatUpgrade;
 use crate::log::replicated::ReplicatedDirectory;
 
 /// Purpose of the derived encryption keys. A change makes all encrypted secrets unreadable.
@@ -74,11 +73,7 @@ impl AppSecrets {
     }
 
     /// App to store in place of this one: encrypted with the cluster secret that is in use.
-    pub(crate) async fn sealed(&self, app: &App, format_upgrade: &FormatUpgrade) -> Arc<App> {
-        let urls = self.state.urls();
-        // The format also keeps the events of the webhooks, from the first one on.
-        let seals_urls = !app.webhooks.is_empty() && format_upgrade.ensure_format_8().await;
-
+    pub(crate) fn sealed(&self, app: &App) -> Arc<App> {
         let seal = |text: &str| {
             let cluster = self.cluster.as_ref()?;
             if !is_sealed(text) {
@@ -90,7 +85,7 @@ impl AppSecrets {
                 .filter(|opened| !opened.is_current)?;
             Some(cluster.seal(PURPOSE, &outdated.text))
         };
-        with_secrets(app, seal, |url| urls.sealed(url).filter(|_| seals_urls))
+        with_secrets(app, seal, |url| self.state.urls().sealed(url))
     }
 }
 

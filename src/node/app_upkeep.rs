@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use switchboard_api::pusher::signature::check_secret;
-use switchboard_directory::{App, AppCommand, AppRefused, Apps, Command, FORMAT_6, Outcome};
-use switchboard_raft::Raft;
+use switchboard_directory::{App, AppCommand, AppRefused, Apps, Command, Outcome};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_wire::peer::Failure;
@@ -17,9 +16,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::app_secrets::AppSecrets;
-use crate::gateway_versions::GatewayVersions;
 use crate::leases::Leases;
-use crate::log::format_upgrade::FormatUpgrade;
+use crate::log::proposals::Proposals;
 use crate::log::replicated::ReplicatedDirectory;
 
 /// Interval of the comparison with the settings.
@@ -42,11 +40,6 @@ const REPORT_EVERY: Duration = Duration::from_secs(60);
 enum UpkeepError {
     #[error("another node has read another file later; restart this node with that file")]
     Superseded,
-    #[error(
-        "the directory nodes {0:?} run an earlier release, or were not reached since this node \
-         began to lead; upgrade them, start them, or remove them"
-    )]
-    EarlierRelease(Vec<u64>),
     #[error("the key of the app {app} belongs to the app {owner}; give one of them a new key")]
     KeyConflict { app: Arc<str>, owner: Arc<str> },
     #[error(transparent)]
@@ -139,12 +132,10 @@ fn fixed_commands(wanted: &Apps, current: &Apps) -> Vec<AppCommand> {
 
 /// Upkeep of apps while this node leads.
 pub(super) struct AppUpkeep {
-    pub(super) raft: Raft,
     pub(super) state: Arc<ReplicatedDirectory>,
     pub(super) leases: Leases,
-    pub(super) gateway_versions: Arc<GatewayVersions>,
+    pub(super) proposals: Proposals,
     pub(super) secrets: Arc<AppSecrets>,
-    pub(super) format_upgrade: FormatUpgrade,
     pub(super) configured: ConfiguredApps,
     /// Whether this node has seen its configured apps in the directory.
     pub(super) is_stored: watch::Sender<bool>,
@@ -204,13 +195,6 @@ impl AppUpkeep {
             return Err(UpkeepError::Superseded);
         }
 
-        if self.state.read().format() < FORMAT_6 {
-            let cannot_read = self.raft.cannot_read(FORMAT_6);
-            if !cannot_read.is_empty() {
-                return Err(UpkeepError::EarlierRelease(cannot_read));
-            }
-        }
-
         // A command that the log would refuse at every turn is not proposed.
         let conflict = commands
             .iter()
@@ -242,7 +226,7 @@ impl AppUpkeep {
         let stored = self.state.read().apps().clone();
         let mut commands = Vec::new();
         for app in stored.iter() {
-            let sealed = self.secrets.sealed(app, &self.format_upgrade).await;
+            let sealed = self.secrets.sealed(app);
             if sealed != *app {
                 commands.push(AppCommand::Put(sealed));
             }
@@ -268,13 +252,11 @@ impl AppUpkeep {
 
     async fn propose(&self, command: &AppCommand) -> Result<(), UpkeepError> {
         let sealed = match command {
-            AppCommand::Put(app) => {
-                AppCommand::Put(self.secrets.sealed(app, &self.format_upgrade).await)
-            }
+            AppCommand::Put(app) => AppCommand::Put(self.secrets.sealed(app)),
             other => other.clone(),
         };
 
-        let (revision, outcome) = self.gateway_versions.propose(Command::App(sealed)).await?;
+        let (revision, outcome) = self.proposals.propose(Command::App(sealed)).await?;
         if let Outcome::App(Err(refused)) = outcome {
             return Err(refused.into());
         }

@@ -19,7 +19,7 @@ use switchboard_store::embedded::{
     ConfirmedRules, DiskSpace, Engine, EngineSettings, FOLDER, Host,
 };
 use switchboard_store::{SelectedStore, StoreEngine, StoreUser};
-use switchboard_wire::bodies::Info;
+use switchboard_wire::http::Info;
 use switchboard_wire::peer::{Hello, Purpose};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
@@ -39,7 +39,6 @@ use crate::backup_schedule::BackupTask;
 use crate::changes::files::SegmentFiles;
 use crate::changes::hub::WatchHub;
 use crate::feed::Feeds;
-use crate::gateway_versions::GatewayVersions;
 use crate::leases::crash_detection::{CrashDetector, Suspects};
 use crate::leases::expiry::Expiry;
 use crate::leases::release_callbacks::ReleaseCallbacks;
@@ -48,7 +47,6 @@ use crate::links::connector::Connector;
 use crate::links::relay::{self, Relay};
 use crate::links::watch::Watches;
 use crate::links::{PeerListener, ProcessApi};
-use crate::log::format_upgrade::FormatUpgrade;
 use crate::log::hash::StateHasher;
 use crate::log::proposals::{self, Proposals, QueuedProposal};
 use crate::log::replicated::ReplicatedDirectory;
@@ -79,7 +77,6 @@ pub(super) struct Components {
     hub: Arc<WatchHub>,
     files: Arc<SegmentFiles>,
     app_secrets: Arc<AppSecrets>,
-    gateway_versions: Arc<GatewayVersions>,
     proposals: Proposals,
     leases: Leases,
     identity: Arc<Identity>,
@@ -149,7 +146,8 @@ impl Components {
             tls: settings.tls.clone(),
         };
 
-        let (proposals, proposals_queue) = Proposals::new(raft.clone(), settings.proposals_max);
+        let (proposals, proposals_queue) =
+            Proposals::new(raft.clone(), Arc::clone(&state), settings.proposals_max);
         let (leases, renewals) = Leases::new();
 
         let view = Arc::new(NodeView::new(raft.clone(), Arc::clone(&state)));
@@ -169,11 +167,6 @@ impl Components {
             app_secrets: Arc::new(AppSecrets::new(
                 settings.secrets.clone(),
                 Arc::clone(&state),
-            )),
-            gateway_versions: Arc::new(GatewayVersions::new(
-                raft.clone(),
-                Arc::clone(&state),
-                proposals.clone(),
             )),
             raft,
             threads,
@@ -229,9 +222,11 @@ impl Components {
         let hashes = Arc::new(StateHasher::new(state()));
         let feeds = self.feeds(&view);
         let webhooks = self.webhooks(Arc::clone(&feeds));
-        let sealing = self
-            .webhook_secrets()
-            .keep_sealed(self.format_upgrade(), self.leases.clone());
+        let sealing = self.webhook_secrets().keep_sealed(
+            state(),
+            self.proposals.clone(),
+            self.leases.clone(),
+        );
 
         let backend = Arc::new(self.backend(
             requests.clone(),
@@ -264,7 +259,13 @@ impl Components {
         };
 
         let mut tasks = TasksAfterLoad::new(raft());
-        tasks.spawn(proposals::run(raft(), state(), queues.proposals, process()));
+        tasks.spawn(proposals::run(
+            raft(),
+            state(),
+            queues.proposals,
+            self.settings.memberships_max,
+            process(),
+        ));
 
         // Leases share the thread of the log, so that busy cores delay no renewal.
         let log_runtime = &self.threads;
@@ -387,7 +388,6 @@ impl Components {
 
     fn upkeep(&self) -> Upkeep {
         Upkeep {
-            raft: self.raft.clone(),
             state: Arc::clone(&self.state),
             leases: self.leases.clone(),
             proposals: self.proposals.clone(),
@@ -399,12 +399,10 @@ impl Components {
 
     fn app_upkeep(&self) -> AppUpkeep {
         AppUpkeep {
-            raft: self.raft.clone(),
             state: Arc::clone(&self.state),
             leases: self.leases.clone(),
-            gateway_versions: Arc::clone(&self.gateway_versions),
             secrets: Arc::clone(&self.app_secrets),
-            format_upgrade: self.format_upgrade(),
+            proposals: self.proposals.clone(),
             configured: self.settings.apps.clone(),
             is_stored: self.has_apps.clone(),
         }
@@ -433,14 +431,6 @@ impl Components {
             .decrypting(self.settings.secrets.clone())
     }
 
-    fn format_upgrade(&self) -> FormatUpgrade {
-        FormatUpgrade {
-            raft: self.raft.clone(),
-            state: Arc::clone(&self.state),
-            proposals: self.proposals.clone(),
-        }
-    }
-
     fn webhook_secrets(&self) -> WebhookSecrets {
         WebhookSecrets::new(self.settings.secrets.clone())
     }
@@ -459,7 +449,8 @@ impl Components {
 
     fn app_webhooks(&self, backend: Arc<NodeBackend>) -> AppWebhooks {
         AppWebhooks {
-            format_upgrade: self.format_upgrade(),
+            state: Arc::clone(&self.state),
+            proposals: self.proposals.clone(),
             leases: self.leases.clone(),
             poster: WebhookPoster::new(backend, self.to_callers()),
             dead_after: self.settings.webhook_dead_after,
@@ -482,7 +473,6 @@ impl Components {
             )),
             refusal_lock: Arc::default(),
             memberships_max: self.settings.memberships_max,
-            format_upgrade: self.format_upgrade(),
             raft: self.raft.clone(),
             proposals: self.proposals.clone(),
             leases: self.leases.clone(),
@@ -494,7 +484,6 @@ impl Components {
             hello: Arc::new(Hello::new(cluster, from, Purpose::Identify)),
             webhook_secrets: self.webhook_secrets(),
             app_secrets: Arc::clone(&self.app_secrets),
-            gateway_versions: Arc::clone(&self.gateway_versions),
         }
     }
 

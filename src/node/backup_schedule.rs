@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use metrics::{Counter, Gauge, counter, gauge};
 use switchboard_api::StateError;
-use switchboard_deadline::Deadline;
+use switchboard_deadline::{Backoff, Deadline};
 use switchboard_push::view::View;
 use switchboard_raft::Raft;
 use switchboard_runtime::net::LogThrottle;
@@ -134,7 +134,7 @@ impl BackupTask {
         let folder = self.folder().await;
         let every = self.schedule.every;
         let mut expired = None;
-        let mut retry = FIRST_RETRY;
+        let mut backoff = Backoff::new(FIRST_RETRY, every);
 
         loop {
             let pause = match self
@@ -145,14 +145,12 @@ impl BackupTask {
                     // The wait is on the monotonic clock. After it, this backup is old, whatever
                     // the wall clock says by then.
                     expired = Some(after);
-                    retry = FIRST_RETRY;
+                    backoff.reset();
                     due_in
                 }
                 Err(why) => {
                     self.report(&why);
-                    let pause = retry.min(every);
-                    retry = pause * 2;
-                    pause
+                    backoff.next_pause()
                 }
             };
 

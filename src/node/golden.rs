@@ -4,7 +4,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use switchboard_directory::{
@@ -16,17 +15,17 @@ use switchboard_directory::{
 };
 use switchboard_runtime::net::framed::{self, Frame};
 use switchboard_wire::client::PushTail;
-use switchboard_wire::frames::{DeliverFrame, EarlierWatchMessage, Reply, WatchMessage};
+use switchboard_wire::frames::{Reply, WatchMessage};
 use switchboard_wire::http;
 use switchboard_wire::peer::{
-    Ack, Answer, ChangeRefusal, ChangeRefused, ClusterMark, Deliver, Delivered, Delivery, Failure,
-    FoundUser, FoundUsers, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, GroupChange,
-    Hello, HelloAnswer, Leader, Member, Message, Missed, Onward, Payload, Pick, Purpose, Reached,
-    Request, RequestBody, Response, Stamp, Subscribed, TargetStatus, Targets, Term, WatchFrame,
-    WatchFrom, Whereabouts, Who,
+    Ack, Answer, ChangeRefusal, ChangeRefused, ClusterMark, Failure, FoundUser, FoundUsers,
+    GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, GroupChange, Hello, HelloAnswer,
+    Leader, Member, Payload, Purpose, Response, Subscribed, TargetStatus, Term, WatchFrame,
+    WatchFrom, Who,
 };
+use switchboard_wire::request::{DirectoryRequest, RequestFrame};
 use switchboard_wire::trace::Trace;
-use switchboard_wire::watch::{ANSWER_FRAME, EndedConnection, WatchAnswer, WatchRequest};
+use switchboard_wire::watch::{EndedConnection, WatchAnswer, WatchRequest};
 
 use crate::log::replicated::{decode_entry, encode_entry};
 
@@ -55,6 +54,17 @@ fn check_frame<T: Frame + PartialEq + std::fmt::Debug>(name: &str, frame: &T) {
         framed::decode(&fixture::read(&at(name))).as_ref(),
         Ok(frame)
     );
+}
+
+/// Compares frames, one after the other and without their lengths, with a golden file.
+fn check_run<T: Frame + PartialEq + std::fmt::Debug>(name: &str, frames: &[T]) {
+    let mut bytes = Vec::new();
+    for frame in frames {
+        let encoded = framed::encode(frame);
+        assert_eq!(encoded.decoded(), *frame);
+        bytes.extend_from_slice(&encoded[4..]);
+    }
+    fixture::check(&at(name), &bytes);
 }
 
 const EPOCH: u64 = 5;
@@ -334,18 +344,20 @@ fn a_state_keeps_its_form() {
 fn greetings_keep_their_form() {
     let purposes = [
         Purpose::Control,
-        Purpose::Watch(WatchFrom::Snapshot),
         Purpose::Watch(WatchFrom::After(900)),
         Purpose::Watch(WatchFrom::Sessions),
         Purpose::Link,
         Purpose::Identify,
         Purpose::Ask,
+        Purpose::Leases,
+        Purpose::Relay {
+            to: "node-2:7200".to_owned(),
+            hops: 1,
+            within_ms: 700,
+        },
     ];
-    let hello = |purpose| Hello {
-        speaks: (3, 3),
-        ..Hello::new("prod", "gateway gw-1", purpose)
-    };
-    check("hello-3.hex", &purposes.map(hello));
+    let hello = |purpose| Hello::new("prod", "gateway gw-1", purpose);
+    check("hello-16.hex", &purposes.map(hello));
     let answers = [
         HelloAnswer::Accepted {
             name: "node 1".to_owned(),
@@ -364,19 +376,7 @@ fn greetings_keep_their_form() {
 }
 
 #[test]
-fn what_version_4_adds_keeps_its_form() {
-    let purpose = Purpose::Relay {
-        to: "node-2:7200".to_owned(),
-        hops: 1,
-        within_ms: 700,
-    };
-    check(
-        "hello-4.hex",
-        &[Hello {
-            speaks: (3, 4),
-            ..Hello::new("prod", "gateway gw-1", purpose)
-        }],
-    );
+fn terms_and_leaders_keep_their_form() {
     let refused = Response {
         id: 7,
         result: Err(Failure::Overloaded),
@@ -384,71 +384,19 @@ fn what_version_4_adds_keeps_its_form() {
     check_frame(
         "response-4.hex",
         &Reply {
-            response: refused.clone(),
-            term: Some(Term(9)),
-        },
-    );
-    let former = framed::decode(&postcard::to_allocvec(&refused).unwrap());
-    assert_eq!(
-        former,
-        Ok(Reply {
             response: refused,
-            term: None
-        })
+            term: Term(9),
+        },
     );
     let leader = WatchMessage::Leader(Leader {
         term: 9,
         peer: "node-2:7200".to_owned(),
     });
     check_frame("leader-4.hex", &leader);
-    check_frame("leader-7.hex", &EarlierWatchMessage(leader));
 }
 
 #[test]
-fn what_version_12_adds_keeps_its_form() {
-    let id = "m-1".into();
-    let data = Payload::Json("1".into());
-    let message = Arc::new(Message {
-        id,
-        topic: None,
-        event: None,
-        data,
-        ack: Ack::None,
-        timeout_ms: 5,
-        keep_ms: 6,
-    });
-    let targets = Targets::Each(vec![ConnectionId {
-        epoch: EPOCH,
-        serial: 1,
-    }]);
-    let deliver = Deliver {
-        id: 1,
-        message,
-        targets,
-        resolved: 9,
-    };
-    let untraced = framed::encode(&DeliverFrame::from(deliver.clone()));
-    assert_eq!(
-        untraced[4..],
-        postcard::to_allocvec(&deliver).unwrap(),
-        "the form of version 3"
-    );
-    let trace = Trace::read(
-        Some("r-1"),
-        ["00-5b8efff798038103d269b633813fc60c-eee19b7ec3c1b174-01"],
-        ["a=1"],
-    );
-    check_frame(
-        "deliver-12.hex",
-        &DeliverFrame {
-            deliver,
-            trace: trace.map(Arc::new),
-        },
-    );
-}
-
-#[test]
-fn what_version_11_adds_keeps_its_form() {
+fn requests_of_watchers_and_their_answers_keep_their_form() {
     let id = ConnectionId {
         epoch: EPOCH,
         serial: 1,
@@ -458,7 +406,6 @@ fn what_version_11_adds_keeps_its_form() {
         WatchRequest::Stamp(300),
         WatchRequest::IdleStamp(301),
         WatchRequest::Reach(900),
-        WatchRequest::Load(Some(id)),
         WatchRequest::Find {
             whom: vec![Who::User("alice".into()), Who::Holder(id)],
             keep: true,
@@ -468,6 +415,20 @@ fn what_version_11_adds_keeps_its_form() {
         WatchRequest::Filter(Some("gw-1".into())),
     ];
     check("watch-requests-11.hex", &requests);
+    let begin = WatchRequest::Begin {
+        asks_for_topics: true,
+    };
+    let find = WatchRequest::FindTopics {
+        topics: vec!["room".into()],
+        keep: true,
+    };
+    let found = WatchAnswer::FoundTopics {
+        revision: 900,
+        topics: vec![("room".into(), vec![EPOCH])],
+        just_left: vec!["hall".into()],
+        more: true,
+    };
+    check("watch-topics-14.hex", &[(begin, find, found)]);
     let opened = applied()
         .1
         .into_iter()
@@ -479,14 +440,9 @@ fn what_version_11_adds_keeps_its_form() {
     let connections = Vec::from_iter(opened);
     let user = FoundUser {
         user: Some("alice".into()),
-        connections: connections.clone(),
+        connections,
     };
     let answers = [
-        WatchAnswer::Page {
-            revision: 900,
-            connections,
-            more: true,
-        },
         WatchAnswer::Found {
             users: FoundUsers {
                 revision: 900,
@@ -501,75 +457,72 @@ fn what_version_11_adds_keeps_its_form() {
         },
         WatchAnswer::TooMany,
     ];
-    check(
-        "watch-answers-11.hex",
-        &answers.map(|answer| (ANSWER_FRAME, answer)),
-    );
+    check_run("watch-answers-11.hex", &answers.map(WatchMessage::Answer));
 }
 
 #[test]
-fn requests_of_version_3_keep_their_form() {
+fn requests_keep_their_form() {
     let Some(Command::Batch(batch)) = entries()[1].commands.first().cloned() else {
         unreachable!("it is a batch")
     };
     let bodies = [
-        RequestBody::OpenSession(open("gw-1")),
-        RequestBody::EndSession {
+        DirectoryRequest::OpenSession(open("gw-1")),
+        DirectoryRequest::EndSession {
             epoch: EPOCH,
             reason: Reason::Drained,
             fenced: true,
         },
-        RequestBody::Batch(batch),
-        RequestBody::Renew {
+        DirectoryRequest::Batch(batch),
+        DirectoryRequest::Renew {
             epoch: EPOCH,
             handled: 900,
         },
-        RequestBody::Disconnect(disconnect()),
-        RequestBody::Ban {
+        DirectoryRequest::Disconnect(disconnect()),
+        DirectoryRequest::Ban {
             user: "bob".into(),
             ban: ban(),
         },
-        RequestBody::Unban { user: "bob".into() },
-        RequestBody::Drain(drain("gw-1", Some(EPOCH))),
-        RequestBody::Undrain {
+        DirectoryRequest::Unban { user: "bob".into() },
+        DirectoryRequest::Drain(drain("gw-1", Some(EPOCH))),
+        DirectoryRequest::Undrain {
             gateway: "gw-1".into(),
         },
-        RequestBody::PutWebhook(webhook(1)),
-        RequestBody::RemoveWebhook(24),
-        RequestBody::Leases,
-        RequestBody::Cluster,
-        RequestBody::Members,
-        RequestBody::Change(GroupChange::Add {
+        DirectoryRequest::PutWebhook(webhook(1)),
+        DirectoryRequest::RemoveWebhook(24),
+        DirectoryRequest::Leases,
+        DirectoryRequest::Cluster,
+        DirectoryRequest::Members,
+        DirectoryRequest::Change(GroupChange::Add {
             id: 4,
             peer: "node-4:7200".to_owned(),
         }),
-        RequestBody::Change(GroupChange::Promote { id: 4 }),
-        RequestBody::Change(GroupChange::Remove { id: 4 }),
-        RequestBody::Change(GroupChange::TransferLeader { to: 2 }),
-        RequestBody::Find(vec![
+        DirectoryRequest::Change(GroupChange::Promote { id: 4 }),
+        DirectoryRequest::Change(GroupChange::Remove { id: 4 }),
+        DirectoryRequest::Change(GroupChange::TransferLeader { to: 2 }),
+        DirectoryRequest::Find(vec![
             Who::User("alice".into()),
             Who::Holder(ConnectionId {
                 epoch: EPOCH,
                 serial: 1,
             }),
         ]),
-        RequestBody::LastSeen {
+        DirectoryRequest::LastSeen {
             users: vec!["alice".into()],
             revision: 900,
         },
     ];
-    check(
+    check_run(
         "request-3.hex",
         &(1..)
             .zip(bodies)
-            .map(|(id, body)| Request { id, body })
+            .map(|(id, request)| RequestFrame { id, request })
             .collect::<Vec<_>>(),
     );
 }
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a list of cases")]
-fn responses_of_version_3_keep_their_form() {
+fn responses_keep_their_form() {
     let ops = [
         OpOutcome::Registered {
             granted: 6,
@@ -658,9 +611,9 @@ fn responses_of_version_3_keep_their_form() {
         Answer::WebhookPut(Err(WebhookRefused::TooMany)),
         Answer::WebhookRemoved(true, 9),
         Answer::Leases(vec![(EPOCH, 2411)]),
-        Answer::Cluster(http::Cluster {
+        Answer::Cluster(switchboard_wire::raft_group::RaftGroup {
             members: vec![http::Member::default()],
-            ..http::Cluster::default()
+            ..switchboard_wire::raft_group::RaftGroup::default()
         }),
         Answer::Changed(Ok(7)),
         Answer::Changed(Err(refused(ChangeRefusal::NoMember))),
@@ -762,18 +715,14 @@ fn found() -> FoundUsers {
 }
 
 #[test]
-fn the_watch_of_version_3_keeps_its_form() {
+fn the_watch_keeps_its_form() {
     let (_, applied) = applied();
     let events: Vec<Event> = applied
         .into_iter()
         .flat_map(|applied| applied.events)
         .collect();
-    let id = ConnectionId {
-        epoch: EPOCH,
-        serial: 1,
-    };
     let frames = [
-        WatchFrame::SnapshotChunk {
+        WatchFrame::SnapshotSessions {
             sessions: vec![(EPOCH, Arc::new(session()))],
             drains: vec![(
                 "gw-1".into(),
@@ -783,7 +732,7 @@ fn the_watch_of_version_3_keeps_its_form() {
                     plan: drain("gw-1", None).plan,
                 },
             )],
-            connections: vec![(id, Arc::new(connection()))],
+            reserved: None,
         },
         WatchFrame::SnapshotEnd { revision: 900 },
         WatchFrame::Events {
@@ -799,197 +748,7 @@ fn the_watch_of_version_3_keeps_its_form() {
         WatchFrame::Ended {
             why: "this node stops".to_owned(),
         },
-        WatchFrame::SnapshotTopics(vec![("room:7".into(), vec![4, EPOCH])]),
+        WatchFrame::Members(vec!["node-2:7200".to_owned()]),
     ];
     check("watch-3.hex", &frames);
-    check("stamp-3.hex", &[Stamp(7)]);
-}
-
-#[test]
-fn deliveries_of_version_3_keep_their_form() {
-    let message = |data, ack| Message {
-        id: "m-1".into(),
-        topic: Some("room:7".into()),
-        event: Some("chat.message".into()),
-        data,
-        ack,
-        timeout_ms: 2000,
-        keep_ms: 30_000,
-    };
-    let target = ConnectionId {
-        epoch: EPOCH,
-        serial: 1,
-    };
-    let to = |message, targets| Deliver {
-        id: 1,
-        message: Arc::new(message),
-        targets,
-        resolved: 900,
-    };
-    let deliver = |message| to(message, Targets::Each(vec![target]));
-    let pick = Pick {
-        devices: vec!["web".into()],
-        except: vec![target],
-        rate_per_s: 500,
-    };
-    let messages = [
-        deliver(message(
-            Payload::Json(Bytes::from_static(b"{}")),
-            Ack::Written,
-        )),
-        deliver(message(
-            Payload::Base64(Bytes::from_static(b"AAEC")),
-            Ack::Client,
-        )),
-        deliver(message(Payload::Json(Bytes::from_static(b"1")), Ack::None)),
-        to(
-            message(Payload::Json(Bytes::from_static(b"1")), Ack::None),
-            Targets::Many(pick),
-        ),
-        to(
-            message(Payload::Json(Bytes::from_static(b"1")), Ack::None),
-            Targets::Away(vec!["web".into()], vec![target]),
-        ),
-    ];
-    check("deliver-3.hex", &messages);
-    use TargetStatus::{Acked, Fenced, Gone, Queued, Slow, Timeout, Unreachable, Written};
-    let statuses = vec![
-        Acked,
-        Written,
-        Gone,
-        Fenced,
-        Slow,
-        Unreachable,
-        Timeout,
-        Queued,
-    ];
-    let reached = Reached {
-        delivered: 1000,
-        failed: 1,
-        excepted: 2,
-        queued: 3,
-        results: vec![(target, Slow)],
-    };
-    let whereabouts = vec![
-        Whereabouts::Away,
-        Whereabouts::Moved(target),
-        Whereabouts::Unknown,
-    ];
-    let deliveries = [
-        Delivery::Each(statuses),
-        Delivery::Many(reached),
-        Delivery::Away(whereabouts),
-        Delivery::Busy,
-    ];
-    check(
-        "delivered-3.hex",
-        &deliveries.map(|delivery| Delivered { id: 1, delivery }),
-    );
-    check(
-        "delivered-5.hex",
-        &[Delivered {
-            id: 1,
-            delivery: Delivery::Each(vec![TargetStatus::Refused]),
-        }],
-    );
-}
-
-#[test]
-fn questions_to_gateways_of_version_3_keep_their_form() {
-    let topic: Arc<str> = "room:7".into();
-    let id = ConnectionId {
-        epoch: EPOCH,
-        serial: 1,
-    };
-    let onward = Onward {
-        connection: id,
-        gateway: "gw-2".into(),
-        known_at: 900,
-    };
-    let asks = [
-        GatewayAsk::Most {
-            prefix: "room:".to_owned(),
-            limit: 100,
-        },
-        GatewayAsk::Counts(vec![Arc::clone(&topic)]),
-        GatewayAsk::Members {
-            topic: Arc::clone(&topic),
-            after: Some(7),
-            limit: 100,
-        },
-        GatewayAsk::Subscribe {
-            connections: vec![id],
-            topics: vec![Arc::clone(&topic)],
-            begins: true,
-            timeout_ms: 2000,
-        },
-        GatewayAsk::Presence {
-            topic: Arc::clone(&topic),
-            known: Some(7),
-            timeout_ms: 10_000,
-        },
-        GatewayAsk::Resumable {
-            serial: 1,
-            proof: [7; 16],
-            user: "alice".into(),
-            stops: true,
-        },
-        GatewayAsk::Resume {
-            serial: 1,
-            proof: [7; 16],
-            user: "alice".into(),
-            seq: 41,
-            onward,
-        },
-        GatewayAsk::LateBroadcasts {
-            serial: 1,
-            user: "alice".into(),
-            known_at: 900,
-            messages: vec!["m-1".into()],
-        },
-    ];
-    check(
-        "gateway-request-3.hex",
-        &asks.map(|ask| GatewayRequest { id: 1, ask }),
-    );
-    let refused = Subscribed::Refused {
-        code: "limit".to_owned(),
-        why: "too many".to_owned(),
-        temporary: false,
-    };
-    let member = Member {
-        id,
-        user: "alice".into(),
-        device: "web".into(),
-        meta: Some("{\"a\":1}".into()),
-    };
-    let answers = [
-        GatewayAnswer::Most(vec![(Arc::clone(&topic), 3)]),
-        GatewayAnswer::Counts(vec![3]),
-        GatewayAnswer::Members {
-            members: vec![member.clone()],
-            more: true,
-        },
-        GatewayAnswer::Subscribed(vec![Subscribed::At(900), Subscribed::Gone, refused]),
-        GatewayAnswer::Presence {
-            version: 8,
-            count: 1,
-            members: Some(vec![member]),
-        },
-        GatewayAnswer::Resumable(Some(vec![topic])),
-        GatewayAnswer::Resumed(Missed {
-            complete: true,
-            tails: vec![Arc::new(
-                PushTail::new("m-1", None, None, ("data", "1"), false).shared(800),
-            )],
-            since: 700,
-            known_at: 750,
-            before: Vec::new(),
-        }),
-        GatewayAnswer::Noted,
-    ];
-    check(
-        "gateway-response-3.hex",
-        &answers.map(|answer| GatewayResponse { id: 1, answer }),
-    );
 }

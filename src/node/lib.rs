@@ -39,7 +39,6 @@ mod feed;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub mod fuzz;
-mod gateway_versions;
 mod gauges;
 #[cfg(test)]
 mod golden;

@@ -15,7 +15,7 @@ use switchboard_directory::{Directory, NoRevisionsLeft, Revision};
 use switchboard_push::storage::backup::MAGIC;
 use switchboard_raft::{self as raft, Backup, BackupInfo, MemberRole, Survey, UpTo};
 use switchboard_runtime::{clock, random};
-use switchboard_wire::bodies::{INVARIANTS_HOLD, cluster_id, hex};
+use switchboard_wire::http::{INVARIANTS_HOLD, cluster_id, hex};
 
 use crate::backup_schedule::folder;
 use crate::changes::hub::{Retention, WatchHub};

@@ -71,7 +71,7 @@ impl Readiness {
         let is_confirmed = self.is_confirmed();
         // A rolling restart must not go on while this node's vote is still missing.
         if let Some(obstacle) = self.raft.obstacle()
-            && (!is_confirmed || self.raft.status().role == Role::Learner)
+            && (!is_confirmed || self.lacks_full_vote())
         {
             return Err(obstacle);
         }
@@ -95,6 +95,13 @@ impl Readiness {
             Standing::Founding => founding(absentees),
             _ => without_quorum(&status, absentees),
         })
+    }
+
+    /// Whether this node is a learner, or its promotion may be half done. Until that is complete,
+    /// the cluster still needs a majority of the former voters.
+    fn lacks_full_vote(&self) -> bool {
+        let status = self.raft.status();
+        status.role == Role::Learner || status.joint
     }
 
     /// Progress of the running load of the state, as a sentence.

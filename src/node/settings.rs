@@ -217,7 +217,7 @@ impl Settings {
             advertise,
             heartbeat: self.heartbeat,
             election: self.election,
-            formats: crate::log::replicated::FORMATS,
+            formats: crate::log::formats::FORMATS,
             engine: self.log_engine,
             limits: raft::Limits {
                 disk_reserve_bytes: self.disk_reserve,

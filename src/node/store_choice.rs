@@ -6,9 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_directory::{
-    Command, FORMAT_9, MessageRule, Outcome, RuleCommand, StoreChoice, scope,
-};
+use switchboard_directory::{Command, MessageRule, Outcome, RuleCommand, StoreChoice, scope};
 use switchboard_raft::{Member, MemberRole, MemberState, Raft, Status};
 use switchboard_runtime::random;
 
@@ -135,11 +133,8 @@ impl StoreUpkeep {
         is_missing.then_some(rule)
     }
 
-    /// Stores the preset rule as soon as all members can read it.
     async fn store_preset(&self) {
-        if let Some(rule) = self.missing_preset()
-            && self.chooser.raft.cannot_read(FORMAT_9).is_empty()
-        {
+        if let Some(rule) = self.missing_preset() {
             self.propose(self.chooser.put(Arc::clone(rule))).await;
         }
     }

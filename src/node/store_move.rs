@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_directory::{Command, FORMAT_10, RuleCommand, StoreChoice};
+use switchboard_directory::{Command, RuleCommand, StoreChoice};
 use switchboard_push::storage::store::{MessageStore, is_alive};
 use switchboard_push::view::View;
 use switchboard_raft::MemberState;
@@ -36,9 +36,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// The same time for a store that has never answered, and whose node is silent to the log too.
 const DEAD_STORE_SILENCE_MAX: Duration = Duration::from_secs(4);
-
-/// Time in which the leader learns the release of a node that has just restarted.
-const RELEASE_KNOWN_WITHIN: Duration = Duration::from_secs(3);
 
 /// Time after a move in which every process connects to the new node, and so learns of its stop.
 /// The former node deletes its file meanwhile, which it can't do once it is removed.
@@ -88,8 +85,6 @@ enum HandoverError {
     /// Failure as the node with the store has reported it.
     #[error("{0}")]
     CopyFailed(String),
-    #[error("node {0} runs a release before 0.4.0")]
-    EarlierRelease(u64),
     #[error("node {0} has copied nothing for {limit:?}", limit = STUCK_AFTER)]
     Stuck(u64),
     #[error(transparent)]
@@ -339,14 +334,6 @@ impl StoreMover {
         let mut progressed = Instant::now();
 
         while self.leads() && self.view.store_choice() == Some(former) {
-            if let Some(node) = self.earlier_release() {
-                if progressed.elapsed() >= RELEASE_KNOWN_WITHIN {
-                    return Err(HandoverError::EarlierRelease(node));
-                }
-                sleep(ASK_EVERY).await;
-                continue;
-            }
-
             // With the same id, the request only reports the progress of the running copy.
             let answer = self
                 .store
@@ -397,17 +384,6 @@ impl StoreMover {
         } else {
             SILENCE_MAX
         }
-    }
-
-    /// Running member that can't read the record of a move. A member that is down does not cost the
-    /// messages: if it is of an earlier release, it asks for an upgrade when it returns.
-    fn earlier_release(&self) -> Option<u64> {
-        let is_adopted = self.view.state.read().format() >= FORMAT_10;
-        self.chooser
-            .raft
-            .cannot_read(FORMAT_10)
-            .into_iter()
-            .find(|node| !is_adopted && !self.is_silent(*node))
     }
 
     /// Records the move that the node with the store has decided. The next look tries again.

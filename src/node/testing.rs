@@ -77,7 +77,7 @@ impl LoneNode {
             entry.at_ms,
             applied.events.clone(),
             RetainedSessionEnd::all(applied.ends.clone(), &[]),
-            self.directory.take_member_events(),
+            applied.member_events.clone(),
             Owners::default(),
         );
         applied
@@ -92,13 +92,12 @@ impl LoneNode {
     /// Publishes the result of an entry that the caller has applied.
     pub fn publish(&mut self, revision: Revision, applied: Applied) {
         let ends = RetainedSessionEnd::all(applied.ends, &[]);
-        let members = self.directory.take_member_events();
         self.hub.publish(
             revision,
             1,
             applied.events,
             ends,
-            members,
+            applied.member_events,
             Owners::default(),
         );
     }
@@ -163,11 +162,8 @@ impl LoneNode {
     }
 
     /// Creates the filter of a new watch.
-    pub fn filter(&self, asks_for_topics: bool) -> LoneFilter {
-        LoneFilter(
-            Interest::new(&self.hub.interests, asks_for_topics),
-            Load::default(),
-        )
+    pub fn filter(&self) -> LoneFilter {
+        LoneFilter(Interest::new(&self.hub.interests), Load::default())
     }
 
     /// Watch frames with the changes after `cursor`, for at most `limit` retained revisions, and a
@@ -225,44 +221,26 @@ impl LoneNode {
     }
 
     /// Frames of a snapshot, as a watch sends them.
-    pub fn snapshot(&self, with_connections: bool, with_topics: bool) -> Vec<WatchFrame> {
-        let mut frames = vec![snapshot::sessions(
-            &self.directory,
-            &crate::log::url_cipher::UrlCipher::default(),
-        )];
-        if with_topics {
-            frames.extend(snapshot::all_topics(&self.directory, true));
-        }
-
-        let mut after = None;
-        while with_connections && let Some((last, chunk)) = snapshot::chunk(&self.directory, after)
-        {
-            frames.push(chunk);
-            after = Some(last);
-        }
-
-        frames.push(WatchFrame::SnapshotEnd {
-            revision: self.directory.revision(),
-        });
-        frames
+    pub fn snapshot(&self) -> Vec<WatchFrame> {
+        let urls = crate::log::url_cipher::UrlCipher::default();
+        let revision = self.directory.revision();
+        vec![
+            snapshot::sessions(&self.directory, &urls),
+            WatchFrame::SnapshotEnd { revision },
+        ]
     }
 
-    /// Carries out a request of a watcher, with pages of `page` connections or topics.
+    /// Carries out a request of a watcher.
     pub fn take(
         &self,
         LoneFilter(interest, _): &mut LoneFilter,
         request: WatchRequest,
-        page: usize,
     ) -> Vec<WatchAnswer> {
         match request {
             WatchRequest::Stamp(_)
             | WatchRequest::IdleStamp(_)
             | WatchRequest::Reach(_)
             | WatchRequest::Begin { .. } => {}
-            WatchRequest::Load(after) => return vec![snapshot::page(&self.directory, after, page)],
-            WatchRequest::LoadTopics(after) => {
-                return vec![snapshot::topic_page(&self.directory, after.as_ref(), page)];
-            }
             WatchRequest::FindTopics { topics, keep } => {
                 return lookups::topics(
                     &self.directory,

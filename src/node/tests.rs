@@ -5,22 +5,28 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, Method, StatusCode};
 use bytes::Bytes;
+use switchboard_directory::copy::ConnectionList;
 use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::{
     Ban, Batch, ConnectionId, Event, GatewayAddresses, Op, OpOutcome, OpenSession, Policy, Reason,
     Register,
 };
+use switchboard_peer::WatchItem;
 use switchboard_peer::{Directory, Settings as ClientSettings};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::http::Client;
-use switchboard_wire::peer::{Answer, Failure, GroupChange, Stamp, WatchFrame, WatchFrom, Who};
+use switchboard_wire::frames::WatcherFrame;
+use switchboard_wire::pages::{LoadPosition, PageRequest};
+use switchboard_wire::peer::{Answer, Failure, GroupChange, WatchFrame, WatchFrom, Who};
 use switchboard_wire::request::DirectoryRequest;
+use switchboard_wire::watch::WatchRequest;
 use tokio::time::Instant;
 
 use super::*;
 use switchboard_test_support::patience;
 
 mod keys;
+mod old_logs;
 mod ownership;
 mod webhook_secrets;
 
@@ -208,32 +214,28 @@ async fn every_node_serves_watches_and_echoes_stamps_after_what_they_saw() {
     }
     for _ in &group.nodes {
         // Each watch goes to another node.
-        let mut watch = group.directory.watch(WatchFrom::Snapshot).await.unwrap();
-        let mut sessions = 0;
-        let mut users = Vec::new();
-        let revision = loop {
-            match watch.next().await.unwrap() {
-                WatchFrame::SnapshotChunk {
-                    sessions: more,
-                    connections,
-                    ..
-                } => {
-                    sessions += more.len();
-                    users.extend(
-                        connections
-                            .iter()
-                            .map(|(_, connection)| connection.user.to_string()),
-                    );
-                }
-                WatchFrame::SnapshotEnd { revision } => break revision,
-                other => panic!("{other:?}"),
+        let mut watch = group.directory.watch(WatchFrom::Sessions).await.unwrap();
+        let first = watch.next().await.unwrap();
+        let WatchFrame::SnapshotSessions { sessions, .. } = first else {
+            panic!("{first:?}")
+        };
+        assert_eq!(sessions.len(), 1);
+        let WatchFrame::SnapshotEnd { revision } = watch.next().await.unwrap() else {
+            panic!("the snapshot does not end")
+        };
+
+        let start = Some(LoadPosition::Connections(None));
+        let request = WatcherFrame::Page(PageRequest { start, pages: 1 });
+        assert!(watch.sender().try_send(&request));
+        let page = loop {
+            if let WatchItem::Page(page) = watch.next_item().await.unwrap() {
+                break page;
             }
         };
-        assert_eq!(
-            (sessions, users),
-            (1, vec!["a".to_owned(), "b".to_owned(), "c".to_owned()])
-        );
-        assert!(watch.stamper().try_send(Stamp(7)));
+        let last = ConnectionList::read(&page.records).unwrap().last_id();
+        assert_eq!(last, Some(ConnectionId { epoch, serial: 3 }));
+
+        assert!(watch.sender().try_send(&WatchRequest::Stamp(7).into()));
         let echoed = loop {
             if let WatchFrame::Progress {
                 revision,
@@ -328,15 +330,10 @@ async fn a_watch_waits_where_the_node_is_behind_its_mark_and_sessions_can_be_had
         }
     }
     assert_eq!(revisions, [mark + 1, mark + 2]);
-    let WatchFrame::SnapshotChunk {
-        sessions: live,
-        connections,
-        ..
-    } = frame(&mut sessions).await
-    else {
+    let WatchFrame::SnapshotSessions { sessions: live, .. } = frame(&mut sessions).await else {
         panic!("no sessions")
     };
-    assert_eq!((live.len(), live[0].0, connections.len()), (1, epoch, 0));
+    assert_eq!((live.len(), live[0].0), (1, epoch));
     assert!(
         matches!(frame(&mut sessions).await, WatchFrame::SnapshotEnd { .. }),
         "no connection comes"
@@ -485,7 +482,7 @@ async fn a_node_that_is_left_alone_answers_from_memory_only_where_it_is_asked_to
     assert_eq!(ask("").await, StatusCode::OK);
     // A watch that begins at a node without a majority takes no stamps at all.
     let mut watch = directory.watch(WatchFrom::After(epoch)).await.unwrap();
-    assert!(watch.stamper().try_send(Stamp(6)));
+    assert!(watch.sender().try_send(&WatchRequest::Stamp(6).into()));
     while !matches!(
         frame(&mut watch).await,
         WatchFrame::Progress { stamp: Some(6), .. }
@@ -505,7 +502,7 @@ async fn a_node_that_is_left_alone_answers_from_memory_only_where_it_is_asked_to
 
 /// Sends a stamp, and expects the watch to end without its echo.
 async fn expect_no_echo(mut watch: switchboard_peer::WatchStream) {
-    assert!(watch.stamper().try_send(Stamp(7)));
+    assert!(watch.sender().try_send(&WatchRequest::Stamp(7).into()));
     loop {
         match frame(&mut watch).await {
             WatchFrame::Ended { why } => break assert!(why.contains("can't confirm"), "{why}"),

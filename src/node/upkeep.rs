@@ -1,5 +1,5 @@
-//! Upkeep of the state by the leader: removal of expired bans, token revocations, audit records,
-//! names of former gateways and drains of former servers; the first key; the membership limit.
+//! Upkeep of the state by the leader: removal of expired bans, token revocations, audit records
+//! and names of former gateways; the first key; the membership limit.
 //!
 //! The leader compares end times with its own wall clock and proposes an ordinary command for each
 //! one that has passed. The command names the exact ban, so a ban renewed meanwhile stays. Bans are
@@ -9,11 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use switchboard_directory::{
-    ApiKey, Apps, Command, Directory, FORMAT_5, FORMAT_7, FORMAT_12, MemberCommand, Outcome,
-    Revision,
-};
-use switchboard_raft::Raft;
+use switchboard_directory::{ApiKey, Apps, Command, Directory, MemberCommand, Outcome, Revision};
 use switchboard_runtime::clock;
 use tokio::time::Instant;
 
@@ -41,16 +37,8 @@ const AUDIT_AT_ONCE_MAX: usize = 1000;
 /// Maximum names of gateways that one command removes.
 const NAMES_AT_ONCE_MAX: usize = 1000;
 
-/// Time after which a new leader reports that the first key can't be stored yet. It reaches the
-/// other members sooner.
-const FIRST_REPORT: Duration = Duration::from_secs(5);
-
-/// Interval of these reports.
-const REPORT_EVERY: Duration = Duration::from_secs(60);
-
 /// Upkeep of the state while this node leads.
 pub(super) struct Upkeep {
-    pub(super) raft: Raft,
     pub(super) state: Arc<ReplicatedDirectory>,
     pub(super) leases: Leases,
     pub(super) proposals: Proposals,
@@ -72,7 +60,6 @@ struct Sweep {
 impl Upkeep {
     /// Does what is due, until the task is dropped.
     pub(super) async fn run(mut self) {
-        let mut report_due = Instant::now() + FIRST_REPORT;
         let mut audit_due = Instant::now();
         let mut last_sweep = None;
         let mut turns = self.leases.turns(TICK, &self.state);
@@ -81,15 +68,13 @@ impl Upkeep {
             turns.next(self.has_work_soon()).await;
             if !self.leads() {
                 last_sweep = None;
-                report_due = Instant::now() + FIRST_REPORT;
                 continue;
             }
 
-            self.store_first_key(&mut report_due).await;
+            self.store_first_key().await;
             self.store_memberships_max().await;
             self.end_expired().await;
             self.end_remains(&mut last_sweep).await;
-            self.undrain_former_servers().await;
             self.forget_gateways().await;
             if audit_due <= Instant::now() {
                 self.forget_audit().await;
@@ -110,31 +95,10 @@ impl Upkeep {
 
     /// Proposes the first key until the log has decided it. The state knows whether the key was
     /// stored before.
-    async fn store_first_key(&mut self, report_due: &mut Instant) {
+    async fn store_first_key(&mut self) {
         let Some(key) = &self.first_key else { return };
-        let (is_known, format) = {
-            let directory = self.state.read();
-            (directory.was_first_key(&key.hash), directory.format())
-        };
-        if is_known {
+        if self.state.read().was_first_key(&key.hash) {
             self.first_key = None;
-            return;
-        }
-
-        let cannot_read = if format < FORMAT_5 {
-            self.raft.cannot_read(FORMAT_5)
-        } else {
-            Vec::new()
-        };
-        if !cannot_read.is_empty() {
-            if *report_due <= Instant::now() {
-                *report_due = Instant::now() + REPORT_EVERY;
-                tracing::warn!(
-                    nodes = ?cannot_read,
-                    "the first key is not valid yet: these directory nodes run an earlier release, or were not reached since \
-                     this node began to lead; upgrade them, start them, or remove them"
-                );
-            }
             return;
         }
 
@@ -154,13 +118,10 @@ impl Upkeep {
         }
     }
 
-    /// Proposes the limit of this node if the state has another one. Before the first member rule
-    /// the state needs none, and keeps its format.
+    /// Proposes the limit of this node if the state has another one.
     async fn store_memberships_max(&self) {
         let max = self.memberships_max;
-        if self.state.member_rules().memberships_max() == max
-            || self.state.read().format() < FORMAT_12
-        {
+        if self.state.member_rules().memberships_max() == max {
             return;
         }
 
@@ -224,29 +185,8 @@ impl Upkeep {
         }
     }
 
-    /// Lifts the drains that have outlasted their servers. A leader of release 0.4.0 gives the
-    /// drain of a server to its name.
-    async fn undrain_former_servers(&self) {
-        let commands = {
-            let directory = self.state.read();
-            let names = directory.drains().map(|(name, _)| name);
-            names
-                .filter(|name| self.state.ends.former_server(&directory, name).is_some())
-                .take(AT_ONCE_MAX)
-                .map(|name| Command::Undrain {
-                    gateway: Arc::clone(name),
-                })
-                .collect()
-        };
-        self.propose_removals(commands).await;
-    }
-
-    /// Removes the oldest names of former gateways, as soon as all members can read the command.
+    /// Removes the oldest names of former gateways.
     async fn forget_gateways(&self) {
-        if !self.raft.cannot_read(FORMAT_7).is_empty() {
-            return;
-        }
-
         // A copy, because the first search in an old state may take long.
         let surplus = self.state.frozen().surplus_gateways();
         for names in surplus.chunks(NAMES_AT_ONCE_MAX) {

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_api::signature::{Signer, SigningKeys};
-use switchboard_directory::{Command, Directory, FORMAT_5, Secret};
+use switchboard_directory::{Command, Directory, Secret};
 use switchboard_runtime::clock;
 use switchboard_runtime::secrets::{ClusterSecrets, is_sealed};
 
 use crate::leases::Leases;
-use crate::log::format_upgrade::FormatUpgrade;
+use crate::log::proposals::Proposals;
+use crate::log::replicated::ReplicatedDirectory;
 use crate::log::url_cipher::UrlCipher;
 
 /// Purpose of the derived encryption keys. A change makes all encrypted secrets unreadable.
@@ -98,20 +99,15 @@ impl WebhookSecrets {
     }
 
     /// Encrypts all secrets and URLs with the cluster secret that is in use, while this node leads.
-    /// Waits until no member runs an earlier release, which could not use them as the next leader.
-    pub(crate) async fn keep_sealed(self, format_upgrade: FormatUpgrade, leases: Leases) {
-        let FormatUpgrade {
-            raft,
-            state,
-            proposals,
-        } = &format_upgrade;
-
+    pub(crate) async fn keep_sealed(
+        self,
+        state: Arc<ReplicatedDirectory>,
+        proposals: Proposals,
+        leases: Leases,
+    ) {
         loop {
             clock::tick(EVERY).await;
-            if !self.can_seal()
-                || leases.table().leadership.is_none()
-                || !raft.cannot_read(FORMAT_5).is_empty()
-            {
+            if !self.can_seal() || leases.table().leadership.is_none() {
                 continue;
             }
 
@@ -122,10 +118,7 @@ impl WebhookSecrets {
                     url: state.urls().sealed(url)?,
                 })
             };
-            let urls: Vec<Command> = state.read().urls().filter_map(seal).collect();
-            if !urls.is_empty() && format_upgrade.ensure_format_8().await {
-                commands.extend(urls);
-            }
+            commands.extend(state.read().urls().filter_map(seal));
 
             for command in commands {
                 // The next turn repeats a command that failed.
@@ -177,7 +170,7 @@ mod tests {
             let text = sealed.reveal();
             assert!(
                 text.len() <= WEBHOOK_SECRET_BYTES_MAX,
-                "{plain}: an earlier release refuses {}",
+                "{plain}: the state refuses {}",
                 text.len()
             );
             assert!(

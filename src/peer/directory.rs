@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use switchboard_deadline::Deadline;
+use switchboard_deadline::{Backoff, Deadline};
 use switchboard_directory::Batch;
 use switchboard_runtime::net::attempts::{AttemptLimit, HeldBack};
 use switchboard_runtime::net::tls::{PeerName, PeerTls};
@@ -18,7 +18,8 @@ use super::revoked::RevokedTokens;
 use super::rules::RuleReplica;
 use super::trouble::{Cause, Trouble};
 use super::watch::WatchStream;
-use crate::links::{BrokenLink, PersistentLink, Reply, RequestLink, Routes};
+use crate::links::{BrokenLink, PersistentLink, RequestLink, Routes};
+use switchboard_wire::frames::Reply;
 use switchboard_wire::peer::{
     Answer, ChangeRefusal, ClusterMark, Failure, GroupChange, Hello, Leader, Purpose, WatchFrom,
 };
@@ -198,15 +199,10 @@ impl Directory {
 
     /// Sends a request until it is answered or `within` has passed. Repeats only requests that take
     /// effect once, however often they arrive.
-    pub async fn ask(
-        &self,
-        request: impl Into<DirectoryRequest>,
-        within: Duration,
-    ) -> Result<Answer, Failure> {
-        let body = request.into();
+    pub async fn ask(&self, body: DirectoryRequest, within: Duration) -> Result<Answer, Failure> {
         let deadline = Deadline::after(within);
         let mut may_have_applied = false;
-        let mut retry_pause = RETRY_PAUSE_MIN;
+        let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
 
         loop {
             let failure = match self.attempt(body.clone(), deadline).await {
@@ -228,11 +224,7 @@ impl Directory {
                 Failure::Overloaded if !may_have_applied && is_audit(&body) => return Err(failure),
                 Failure::Unknown if !is_repeatable(&body) => return Err(failure),
                 Failure::NotLeader { leader: Some(_) } => Duration::from_millis(1),
-                _ => {
-                    let pause = random::jittered(retry_pause, 0.5);
-                    retry_pause = (retry_pause * 2).min(RETRY_PAUSE_MAX);
-                    pause
-                }
+                _ => random::jittered(backoff.next_pause(), 0.5),
             };
 
             if deadline.left() <= pause {
@@ -247,16 +239,6 @@ impl Directory {
         }
     }
 
-    /// Name of [`Self::ask`] in release 0.2.0.
-    #[doc(hidden)]
-    pub async fn ask_later(
-        &self,
-        request: switchboard_wire::later::LaterRequest,
-        within: Duration,
-    ) -> Result<Answer, Failure> {
-        self.ask(request, within).await
-    }
-
     /// Changes the membership of the cluster. This takes longer than other requests, so it has a
     /// separate link.
     pub async fn change(&self, change: GroupChange) -> Result<Answer, Failure> {
@@ -267,9 +249,8 @@ impl Directory {
 
     /// Sends a request once, to the known leader if there is one. Requests leave in the order in
     /// which these calls are first polled, unless no leader has answered for a while.
-    pub async fn ask_once(&self, body: impl Into<DirectoryRequest>) -> Result<Answer, Failure> {
-        self.attempt(body.into(), Deadline::after(Duration::MAX))
-            .await
+    pub async fn ask_once(&self, body: DirectoryRequest) -> Result<Answer, Failure> {
+        self.attempt(body, Deadline::after(Duration::MAX)).await
     }
 
     async fn attempt(
@@ -328,18 +309,7 @@ impl Directory {
         let (control, term, sent) = {
             let mut slot = self.control.lock().await;
             let (control, term) = self.open(&mut slot).await?;
-            if control.version() < request.since() {
-                let why = format!(
-                    "the directory node at {} runs an earlier release, which can't do this",
-                    control.address()
-                );
-                return Err(Failure::Refused {
-                    why: format!("{why}; upgrade all directory nodes first"),
-                });
-            }
-
             *may_be_sent = true;
-            let request = request.sent(control.version());
             let sent = control.send(|id| RequestFrame { id, request }).await;
             (control, term, sent)
         };
@@ -419,17 +389,6 @@ impl Directory {
     /// # Errors
     /// If that node can't be reached or refuses the watch.
     pub async fn watch(&self, from: WatchFrom) -> std::io::Result<WatchStream> {
-        self.open_watch(from, false).await
-    }
-
-    /// Like [`Self::watch`]. With `asks_for_topics`, a node of this release sends topics on
-    /// request.
-    #[doc(hidden)]
-    pub async fn open_watch(
-        &self,
-        from: WatchFrom,
-        asks_for_topics: bool,
-    ) -> std::io::Result<WatchStream> {
         let node = self.next_node();
         let hello = self.hello(Purpose::Watch(from));
 
@@ -437,7 +396,6 @@ impl Directory {
         let opened = WatchStream::open(
             node.clone(),
             &hello,
-            asks_for_topics,
             Deadline::after(CONNECT_TIMEOUT),
             self.clone(),
         )
@@ -599,80 +557,7 @@ fn is_repeatable(request: &DirectoryRequest) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use switchboard_directory::Revocation;
-    use switchboard_runtime::net::Listener;
-    use switchboard_runtime::net::framed::{self, FrameReader};
-    use switchboard_wire::peer::{ChangeRefused, FRAME_BYTES_MAX, HelloAnswer, PREAMBLE, Response};
-    use switchboard_wire::versions::KEYS;
-    use tokio::io::AsyncReadExt;
-
-    /// Node that speaks `version`, and answers one request that it returns.
-    async fn node(listener: Listener, version: u8) -> DirectoryRequest {
-        let mut stream = listener.accept().await.0;
-        stream.read_exact(&mut [0; PREAMBLE.len()]).await.unwrap();
-        let (read, mut writer) = stream.into_split();
-        let mut reader = FrameReader::new(read, FRAME_BYTES_MAX);
-        reader.expect::<Hello>().await.unwrap();
-        let answer = HelloAnswer::Accepted {
-            name: "node 1".to_owned(),
-            nonce: "n".into(),
-            version,
-            cluster: None,
-        };
-        framed::write(&mut writer, &answer).await.unwrap();
-        let RequestFrame { id, request } = reader.expect().await.unwrap();
-        let response = Response {
-            id,
-            result: Ok(Answer::Changed(Ok(7))),
-        };
-        framed::write(
-            &mut writer,
-            &Reply {
-                response,
-                term: None,
-            },
-        )
-        .await
-        .unwrap();
-        request
-    }
-
-    #[tokio::test]
-    async fn a_node_of_an_earlier_release_gets_no_request_that_it_does_not_know() {
-        let listener = Listener::bind("127.0.0.1:0").await.unwrap();
-        let nodes = vec![listener.address().to_string()];
-        let directory = Directory::new(Settings {
-            cluster: "test".to_owned(),
-            name: "a test".to_owned(),
-            nodes,
-        });
-        let node = tokio::spawn(node(listener, KEYS - 1));
-        let refused = directory
-            .ask(
-                DirectoryRequest::RemoveKey {
-                    name: "shop".into(),
-                },
-                ANSWER_TIMEOUT,
-            )
-            .await;
-        assert!(
-            matches!(&refused, Err(Failure::Refused { why }) if why.contains("earlier release")),
-            "{refused:?}"
-        );
-        let revocation = Revocation {
-            issued_before_ms: 1,
-            until_ms: 2,
-        };
-        let revoke = DirectoryRequest::RevokeTokens {
-            user: "ann".into(),
-            revocation,
-        };
-        assert_eq!(
-            directory.ask(revoke.clone(), ANSWER_TIMEOUT).await,
-            Ok(Answer::Changed(Ok(7)))
-        );
-        assert_eq!(node.await.unwrap(), revoke);
-    }
+    use switchboard_wire::peer::ChangeRefused;
 
     #[tokio::test]
     async fn the_first_leader_of_a_restored_cluster_is_news() {

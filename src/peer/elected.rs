@@ -71,16 +71,15 @@ impl LeaderTracker {
 
     /// Translates a refusal for the caller. Refusals that only a leader can give do not count if
     /// another node leads in a later term.
-    pub(super) fn translate_refusal(&self, failure: Failure, term: Option<Term>) -> Failure {
+    pub(super) fn translate_refusal(&self, failure: Failure, Term(term): Term) -> Failure {
         let needs_leader = matches!(
             failure,
             Failure::NoSpace { .. } | Failure::Overloaded | Failure::Ignored { .. }
         );
-        match term {
-            Some(Term(term)) if needs_leader && term < self.term() => {
-                Failure::NotLeader { leader: None }
-            }
-            _ => failure,
+        if needs_leader && term < self.term() {
+            Failure::NotLeader { leader: None }
+        } else {
+            failure
         }
     }
 }
@@ -130,7 +129,7 @@ mod tests {
             reserve_bytes: 1,
         };
         assert_eq!(
-            elected.translate_refusal(no_space.clone(), Some(Term(1))),
+            elected.translate_refusal(no_space.clone(), Term(1)),
             no_space
         );
         elected.learn(leader(3, "b"));
@@ -140,24 +139,16 @@ mod tests {
             Failure::Ignored { since: 4 },
         ] {
             assert_eq!(
-                elected.translate_refusal(refusal.clone(), Some(Term(2))),
+                elected.translate_refusal(refusal.clone(), Term(2)),
                 Failure::NotLeader { leader: None }
             );
-            assert_eq!(
-                elected.translate_refusal(refusal.clone(), Some(Term(3))),
-                refusal
-            );
-            assert_eq!(
-                elected.translate_refusal(refusal.clone(), None),
-                refusal,
-                "an older release does not tell its term"
-            );
+            assert_eq!(elected.translate_refusal(refusal.clone(), Term(3)), refusal);
         }
         let limit = Failure::Refused {
             why: "too long".to_owned(),
         };
         assert_eq!(
-            elected.translate_refusal(limit.clone(), Some(Term(2))),
+            elected.translate_refusal(limit.clone(), Term(2)),
             limit,
             "that holds whoever leads"
         );

@@ -71,11 +71,6 @@ impl KeyRing {
         }
     }
 
-    /// Records that a node runs an earlier release. There are no keys while such nodes exist.
-    pub(crate) fn learn_of_earlier_release(&self) {
-        self.0.write().keys.get_or_insert_default();
-    }
-
     /// Key with this hash.
     ///
     /// # Errors
@@ -184,15 +179,5 @@ mod tests {
             changes,
         });
         assert_eq!(names(&ring).as_deref(), Some(""));
-    }
-
-    #[test]
-    fn an_earlier_release_has_no_keys_and_takes_none_away() {
-        let ring = KeyRing::default();
-        ring.learn_of_earlier_release();
-        assert_eq!(ring.key(&KeyHash::of("a")), Ok(None));
-        learn(&ring, true, false, &["a"]);
-        ring.learn_of_earlier_release();
-        assert_eq!(names(&ring).as_deref(), Some("a"));
     }
 }

@@ -8,18 +8,16 @@ use std::io;
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_runtime::net::framed::{self, Encoded, Frame, FrameReader, LIVELY_SILENCE_MAX};
+use switchboard_runtime::net::framed::{self, Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::Directory;
-use switchboard_wire::frames::{EarlierWatchMessage, WatchMessage};
+use switchboard_wire::frames::{WatchMessage, WatcherFrame};
 use switchboard_wire::pages::PackedPage;
-use switchboard_wire::peer::{ClusterMark, Hello, Purpose, Stamp, WatchFrame, WatchFrom};
-use switchboard_wire::versions::{CONFIRMED_WATCHES, KEYS, TOPIC_REQUESTS, WATCH_REQUESTS};
-use switchboard_wire::watch::{WatchAnswer, WatchRequest};
-use switchboard_wire::watch_frames::{Extended, LastSeenAnswer, NodeFrame, WatcherFrame};
+use switchboard_wire::peer::{ClusterMark, Hello, WatchFrame};
+use switchboard_wire::watch::{LastSeenAnswer, WatchAnswer, WatchRequest};
 
 /// Requests that wait for the writer.
 const REQUESTS_MAX: usize = 256;
@@ -32,8 +30,7 @@ const WRITE_STALL: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct WatchStream {
     reader: FrameReader<ReadHalf>,
-    version: u8,
-    requests: Stamper,
+    requests: WatchSender,
     node: String,
     cluster: Option<ClusterMark>,
     /// Gets the leaders, revocations, keys, apps and rules that the watch reports.
@@ -58,129 +55,63 @@ pub enum WatchItem {
 
 /// Sender of stamps from the watcher's clock, which the node echoes, and of other requests.
 #[derive(Debug, Clone)]
-pub struct Stamper(Queue);
+pub struct WatchSender(mpsc::Sender<Encoded<WatcherFrame>>);
 
-#[derive(Debug, Clone)]
-enum Queue {
-    /// To a node of an earlier release.
-    Stamps(mpsc::Sender<Encoded<Stamp>>),
-    Requests(mpsc::Sender<Encoded<WatcherFrame>>),
-}
-
-impl Stamper {
-    /// Sends a stamp, unless too many are waiting; then a later one serves the same purpose.
-    /// Returns whether it was sent.
-    pub fn try_send(&self, Stamp(stamp): Stamp) -> bool {
-        self.try_request(&WatchRequest::Stamp(stamp))
+impl WatchSender {
+    /// Starts the writer of a watch.
+    fn start(to: WriteHalf, tasks: &mut JoinSet<()>) -> Self {
+        let (queue, mut waiting) = mpsc::channel(REQUESTS_MAX);
+        tasks.spawn(async move {
+            // The reader notices a broken link, too.
+            let _ = framed::write_all(to, &mut waiting, WRITE_STALL).await;
+        });
+        Self(queue)
     }
 
-    /// Whether the node takes other requests than stamps.
-    pub fn takes_requests(&self) -> bool {
-        matches!(self.0, Queue::Requests(_))
+    /// Sends a frame, unless too many are waiting. Returns whether it was sent.
+    pub fn try_send(&self, frame: &WatcherFrame) -> bool {
+        let Ok(slot) = self.0.try_reserve() else {
+            return false;
+        };
+        slot.send(framed::encode(frame));
+        true
     }
 
-    /// Sends a request, unless too many are waiting. Returns whether it is done with. A node of an
-    /// earlier release gets only stamps.
-    pub fn try_request(&self, request: &WatchRequest) -> bool {
-        self.try_frame(&Extended::Other(request.clone()))
-    }
-
-    /// Like [`Self::try_request`], for any frame of a watcher.
-    #[doc(hidden)]
-    pub fn try_frame(&self, frame: &WatcherFrame) -> bool {
-        match (&self.0, frame) {
-            (Queue::Requests(to), _) => {
-                let Ok(slot) = to.try_reserve() else {
-                    return false;
-                };
-                slot.send(framed::encode(frame));
-                true
-            }
-            (
-                Queue::Stamps(to),
-                Extended::Other(WatchRequest::Stamp(stamp) | WatchRequest::IdleStamp(stamp)),
-            ) => to.try_send(framed::encode(&Stamp(*stamp))).is_ok(),
-            (Queue::Stamps(_), _) => true,
-        }
-    }
-
-    /// Waits until a request has room.
+    /// Waits until a frame has room.
     ///
     /// # Errors
     /// If the node does not read.
     pub async fn room(&self) -> io::Result<()> {
-        let is_open = match &self.0 {
-            Queue::Stamps(to) => to.reserve().await.is_ok(),
-            Queue::Requests(to) => to.reserve().await.is_ok(),
-        };
-        if is_open {
-            Ok(())
-        } else {
-            Err(framed::closed())
-        }
+        let slot = self.0.reserve().await;
+        slot.map(drop).map_err(|_| framed::closed())
     }
-}
-
-/// Starts the writer of a watch.
-fn start_writer<T: Frame + 'static>(
-    to: WriteHalf,
-    tasks: &mut JoinSet<()>,
-) -> mpsc::Sender<Encoded<T>> {
-    let (queue, mut waiting) = mpsc::channel(REQUESTS_MAX);
-    tasks.spawn(async move {
-        // The reader notices a broken link, too.
-        let _ = framed::write_all(to, &mut waiting, WRITE_STALL).await;
-    });
-    queue
 }
 
 impl WatchStream {
     pub(super) async fn open(
         node: String,
         hello: &Hello,
-        asks_for_topics: bool,
         deadline: Deadline,
         directory: Directory,
     ) -> io::Result<Self> {
-        let mut dialed = directory
+        let dialed = directory
             .routes()
             .without_relays()
             .dial(&node, hello, deadline)
             .await?;
-        // Nodes of every release send at least one frame every half second.
-        dialed.reader.set_silence_max(LIVELY_SILENCE_MAX);
-        let version = dialed.version;
-        let cluster = dialed.cluster;
-
-        // A node of an earlier release would send its keys, revocations and apps however old.
-        if let Purpose::Watch(WatchFrom::After(seen)) = hello.purpose
-            && version < CONFIRMED_WATCHES
-            && cluster.is_none_or(|cluster| cluster.revision < seen)
-        {
-            return Err(io::Error::other(
-                "it has not caught up with this process yet",
-            ));
-        }
-        if version < KEYS {
-            directory.keys().learn_of_earlier_release();
-        }
 
         let mut tasks = JoinSet::new();
-        let requests = Stamper(match version {
-            WATCH_REQUESTS.. => Queue::Requests(start_writer(dialed.writer, &mut tasks)),
-            _ => Queue::Stamps(start_writer(dialed.writer, &mut tasks)),
-        });
-        if version >= TOPIC_REQUESTS {
-            requests.try_request(&WatchRequest::Begin { asks_for_topics });
-        }
+        let requests = WatchSender::start(dialed.writer, &mut tasks);
+        let begin = WatchRequest::Begin {
+            asks_for_topics: true,
+        };
+        requests.try_send(&begin.into());
 
-        let reader = dialed.reader;
         Ok(Self {
-            reader,
-            version,
+            reader: dialed.reader,
             requests,
             node,
-            cluster,
+            cluster: dialed.cluster,
             directory,
             lists_revocations: false,
             _writer: tasks,
@@ -205,14 +136,7 @@ impl WatchStream {
     /// If the node is gone or silent for too long.
     pub async fn next_item(&mut self) -> io::Result<WatchItem> {
         loop {
-            let read = match self.version {
-                CONFIRMED_WATCHES.. => self.reader.expect().await,
-                _ => self
-                    .reader
-                    .expect()
-                    .await
-                    .map(|EarlierWatchMessage(message)| Extended::Other(message)),
-            };
+            let read = self.reader.expect().await;
             if let Err(error) = &read {
                 self.directory.trouble().note(&self.node, error.into());
             }
@@ -229,14 +153,7 @@ impl WatchStream {
     /// If the frame is invalid.
     pub fn buffered(&mut self) -> io::Result<Option<WatchItem>> {
         loop {
-            let message = match self.version {
-                CONFIRMED_WATCHES.. => self.reader.buffered()?,
-                _ => self
-                    .reader
-                    .buffered()?
-                    .map(|EarlierWatchMessage(message)| Extended::Other(message)),
-            };
-            let Some(message) = message else {
+            let Some(message) = self.reader.buffered()? else {
                 return Ok(None);
             };
             if let Some(frame) = self.take(message) {
@@ -247,22 +164,19 @@ impl WatchStream {
 
     /// Returns a frame for the watcher. Reports of leaders, revocations, keys, apps and rules go to
     /// the client instead.
-    fn take(&mut self, frame: NodeFrame) -> Option<WatchItem> {
+    fn take(&mut self, message: WatchMessage) -> Option<WatchItem> {
         // The first frame of another kind ends the list of all revocations.
-        if let Extended::Other(WatchMessage::Revocations(revocations)) = &frame {
+        if let WatchMessage::Revocations(revocations) = &message {
             self.lists_revocations |= revocations.anew;
         } else if std::mem::take(&mut self.lists_revocations) {
             self.directory.revoked().end_list();
         }
 
-        let message = match frame {
-            Extended::Other(message) => message,
-            Extended::Page(page) => return Some(WatchItem::Page(page)),
-            Extended::LastSeen(answer) => return Some(WatchItem::LastSeen(answer)),
-        };
         match message {
             WatchMessage::Directory(frame) => return Some(WatchItem::Frame(frame)),
             WatchMessage::Answer(answer) => return Some(WatchItem::Answer(answer)),
+            WatchMessage::Page(page) => return Some(WatchItem::Page(page)),
+            WatchMessage::LastSeen(answer) => return Some(WatchItem::LastSeen(answer)),
             WatchMessage::Leader(leader) => self.directory.learn_leader(leader),
             WatchMessage::Revocations(revocations) => self.directory.revoked().learn(revocations),
             WatchMessage::Keys(changes) => {
@@ -279,20 +193,14 @@ impl WatchStream {
         None
     }
 
-    /// Returns a sender of stamps.
-    pub fn stamper(&self) -> Stamper {
+    /// Returns a sender of stamps and requests.
+    pub fn sender(&self) -> WatchSender {
         self.requests.clone()
     }
 
     /// Cluster of the node, and its revision when the watch began.
     pub(super) fn cluster(&self) -> Option<ClusterMark> {
         self.cluster
-    }
-
-    /// Version of the protocol.
-    #[doc(hidden)]
-    pub fn version(&self) -> u8 {
-        self.version
     }
 
     /// Address of the node.
@@ -304,7 +212,7 @@ impl WatchStream {
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod tests {
-    use switchboard_wire::peer::{FRAME_BYTES_MAX, HelloAnswer, PREAMBLE};
+    use switchboard_wire::peer::{FRAME_BYTES_MAX, HelloAnswer, PREAMBLE, VERSION, WatchFrom};
     use tokio::io::AsyncReadExt;
     use tokio::net::{TcpListener, TcpSocket};
 
@@ -320,11 +228,10 @@ mod tests {
             .await
             .unwrap();
         let name = "node 1".to_owned();
-        let version = CONFIRMED_WATCHES;
         let answer = HelloAnswer::Accepted {
             name,
             nonce: "n".into(),
-            version,
+            version: VERSION,
             cluster: None,
         };
         framed::write(&mut stream, &answer).await.unwrap();
@@ -346,14 +253,11 @@ mod tests {
             name: "a test".to_owned(),
             nodes,
         });
-        let mut watch = directory
-            .open_watch(WatchFrom::Sessions, true)
-            .await
-            .unwrap();
-        let stamper = watch.stamper();
+        let mut watch = directory.watch(WatchFrom::Sessions).await.unwrap();
+        let sender = watch.sender();
         for _ in 0..2000 {
-            stamper.room().await.unwrap();
-            assert!(stamper.try_send(Stamp(u64::MAX)));
+            sender.room().await.unwrap();
+            assert!(sender.try_send(&WatchRequest::Stamp(u64::MAX).into()));
         }
         let ended = Deadline::after(Duration::from_secs(20))
             .limit(watch.next())

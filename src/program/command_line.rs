@@ -23,8 +23,8 @@ use crate::cli::{
 };
 use crate::config::{
     ConfigError, DevArgs, DirectoryArgs, FileFlags, GatewayArgs, ROLES, ServeArgs, SettingNames,
-    StandaloneArgs, Variables, apply_environment, apply_file, check_together, clean_arguments,
-    file_of, in_any_case, own_apis, print, table_of,
+    Variables, apply_environment, apply_file, check_together, file_of, in_any_case, own_apis,
+    print, with_clean_flags,
 };
 use crate::roles;
 
@@ -87,7 +87,6 @@ enum LogFormatArg {
 enum Verb {
     Dev(Box<DevArgs>),
     Serve(Box<ServeArgs>),
-    Standalone(Box<StandaloneArgs>),
     Directory(Box<DirectoryArgs>),
     Gateway(Box<GatewayArgs>),
     /// Check or print the configuration without starting anything
@@ -224,8 +223,7 @@ async fn run_verb(arguments: Vec<OsString>) -> ExitCode {
 
     let done = match command_line.verb {
         Verb::Dev(args) => roles::dev(*args).await,
-        Verb::Serve(args) => roles::standalone(args.standalone().clone()).await,
-        Verb::Standalone(args) => roles::standalone(*args).await,
+        Verb::Serve(args) => roles::serve(*args).await,
         Verb::Directory(args) => roles::directory(*args).await,
         Verb::Gateway(args) => roles::gateway(*args).await,
         Verb::Config(ConfigVerb::Check(args)) => check(args, &of_file, file.as_ref()).await,
@@ -261,11 +259,7 @@ impl Verb {
     /// Whether the process serves others, who must not wait for the reader of its log.
     fn is_service(&self) -> bool {
         match self {
-            Self::Dev(_)
-            | Self::Serve(_)
-            | Self::Standalone(_)
-            | Self::Directory(_)
-            | Self::Gateway(_) => true,
+            Self::Dev(_) | Self::Serve(_) | Self::Directory(_) | Self::Gateway(_) => true,
             Self::Client(verb) => matches!(**verb, ClientVerb::Bridge(_)),
             _ => false,
         }
@@ -276,8 +270,7 @@ impl Verb {
         match self {
             Self::Dev(args) => args.tokens.advice(),
             Self::Gateway(args) => args.tokens.advice(),
-            Self::Serve(args) => args.standalone().advice(),
-            Self::Standalone(args) => args.advice(),
+            Self::Serve(args) => args.advice(),
             _ => None,
         }
     }
@@ -317,7 +310,7 @@ fn parse(
     } = configured_command(file).map_err(refused)?;
 
     let names = SettingNames::new(&arguments, &of_file, &variables);
-    let arguments = clean_arguments(&command, arguments).map_err(|error| refused(error.into()))?;
+    let arguments = with_clean_flags(&command, arguments).map_err(|error| refused(error.into()))?;
     let parsed = command
         .try_get_matches_from_mut(&arguments)
         .and_then(|matches: ArgMatches| CommandLine::from_arg_matches(&matches));
@@ -370,7 +363,7 @@ fn print(args: PrintArgs, file: Option<&PathBuf>) -> Result<(), CommandError> {
         variables,
     } = configured_command(file)?;
     let of_file = |verb: &str| {
-        let table = file_flags.get(table_of(verb, &file_flags));
+        let table = file_flags.get(verb);
         table.map_or(&[][..], Vec::as_slice)
     };
     let of_environment = |table: &str| variables.get(table).map_or(&[][..], Vec::as_slice);
@@ -402,7 +395,8 @@ fn print(args: PrintArgs, file: Option<&PathBuf>) -> Result<(), CommandError> {
             .chain(role)
             .collect();
         let names = SettingNames::new(&arguments, &file_flags, &variables);
-        let matches = lenient.try_get_matches_from(clean_arguments(&command, arguments)?);
+        let arguments = with_clean_flags(&lenient, arguments)?;
+        let matches = lenient.try_get_matches_from(arguments);
         let matches = matches.map_err(|error| ConfigError(names.explain(error).to_string()))?;
         let (_, of_role) = matches.subcommand().expect("it was given");
         if of_role.value_source("output") == Some(ValueSource::CommandLine) {
@@ -493,8 +487,7 @@ async fn check(
 
         let shortages = match command_line.verb {
             Verb::Dev(args) => roles::shortages_of_dev(args.gateways().await.map_err(named)?),
-            Verb::Serve(args) => check_both_roles(args.standalone()).await.map_err(named)?,
-            Verb::Standalone(args) => check_both_roles(&args).await.map_err(named)?,
+            Verb::Serve(args) => check_both_roles(&args).await.map_err(named)?,
             Verb::Directory(args) => {
                 let mut settings = args.settings().await.map_err(named)?;
                 elections.push(settings.election.1);
@@ -519,15 +512,12 @@ async fn check(
 }
 
 /// Checks a process with a node and a gateway, and returns its shortages.
-async fn check_both_roles(args: &StandaloneArgs) -> Result<Vec<String>, ConfigError> {
+async fn check_both_roles(args: &ServeArgs) -> Result<Vec<String>, ConfigError> {
     let (mut node, mut gateway) = args.check().await?;
     if args.has_peers() {
         check_together(&[gateway.lease], &[node.election.1])?;
     }
-    Ok(Vec::from_iter(roles::fit_standalone(
-        &mut node,
-        &mut gateway,
-    )))
+    Ok(Vec::from_iter(roles::fit_serve(&mut node, &mut gateway)))
 }
 
 #[cfg(test)]
@@ -606,7 +596,7 @@ mod tests {
             .map(OsString::from)
             .collect();
         let names = SettingNames::new(&arguments, &of_file, &variables);
-        let arguments = clean_arguments(&command, arguments).map_err(|error| error.0)?;
+        let arguments = with_clean_flags(&command, arguments).map_err(|error| error.0)?;
         let matches = command
             .clone()
             .try_get_matches_from(arguments)
@@ -703,6 +693,42 @@ mod tests {
             of(&[], &quoted, "trusted_proxies"),
             (Some(String::from("[10.0.0.0/8, 192.0.2.7]")), "flag")
         );
+    }
+
+    #[test]
+    fn roles_have_only_long_flags_with_one_value() {
+        let mut program = program();
+        program.build();
+
+        for role in ROLES.map(|name| program.find_subcommand(name).unwrap()) {
+            assert!(!role.has_subcommands(), "{role}");
+            for arg in role.get_arguments() {
+                let values_max = arg.get_num_args().unwrap().max_values();
+                assert!(arg.get_long().is_some() && values_max <= 1, "{role} {arg}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_the_flags_of_a_role_are_cleaned() {
+        let (command, _) = apply_environment(program(), &|_| None);
+        let cleaned = |line: &str| {
+            let arguments = line.split('|').map(OsString::from).collect();
+            let words = with_clean_flags(&command, arguments).unwrap();
+            let mut words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
+            words[2..].sort();
+            words.join("|")
+        };
+
+        assert_eq!(
+            cleaned(
+                "x|--log-format|json|gateway|--lease| '5s'|--insecure|--directory=a:1,|--directory|b:1"
+            ),
+            "x|gateway|--directory=a:1|--directory=b:1|--insecure=true|--lease=5s|--log-format=json"
+        );
+        for kept in ["x|whereis|'a'", "x|gateway|--id='a'|--no-such-flag"] {
+            assert_eq!(cleaned(kept), kept);
+        }
     }
 
     #[test]

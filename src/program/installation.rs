@@ -24,7 +24,7 @@ pub(crate) const TOKEN_SECRET: &str = "token.secret";
 pub(crate) const NODE_FOLDER: &str = "directory";
 
 /// Data directory of the node of `serve --data-dir DIR`.
-pub(crate) fn standalone_node_dir(dir: &Path) -> PathBuf {
+pub(crate) fn serve_node_dir(dir: &Path) -> PathBuf {
     dir.join(NODE_FOLDER)
 }
 

@@ -11,7 +11,6 @@ use clap::{Command, CommandFactory};
 use switchboard_runtime::platform;
 
 use crate::command_line::CommandLine;
-use crate::config::is_flag_after;
 
 /// Arguments without secrets, and the variables that replace them.
 #[derive(Debug, PartialEq, Eq)]
@@ -56,11 +55,7 @@ fn relaunch(command: &Command, arguments: &[OsString]) -> Option<Relaunch> {
         let value = match (variable, parts.next()) {
             (None, _) => None,
             (Some(_), Some(value)) => Some(OsString::from_vec(value.to_vec())),
-            (Some(_), None) => given
-                .clone()
-                .next()
-                .filter(|next| !is_flag(command, next))
-                .cloned(),
+            (Some(_), None) => given.clone().next().filter(|next| !is_flag(next)).cloned(),
         };
 
         match (variable, value) {
@@ -83,19 +78,24 @@ fn relaunch(command: &Command, arguments: &[OsString]) -> Option<Relaunch> {
 
 /// Whether the argument after a secret flag may be a flag, so that the parser has to judge it. A
 /// random secret may begin with a hyphen, too.
-fn is_flag(command: &Command, argument: &OsStr) -> bool {
-    if is_flag_after(command, true, argument) {
-        return true;
-    }
+fn is_flag(argument: &OsStr) -> bool {
+    let word = argument.to_string_lossy();
+    let (flag, value) = word.split_once('=').unwrap_or((&*word, ""));
+    let Some(name) = flag.strip_prefix("--") else {
+        let letters = flag.strip_prefix('-');
+        return letters
+            .is_some_and(|it| it.len() == 1 || it.chars().all(|c| c.is_ascii_lowercase()));
+    };
 
-    let mut parts = argument.as_bytes().split(|byte| *byte == b'=');
-    match parts.next().unwrap_or_default() {
-        [b'-', b'-', name @ ..] => name
-            .iter()
-            .all(|byte| byte.is_ascii_lowercase() || *byte == b'-'),
-        [b'-', rest @ ..] => rest.len() == 1 || rest.iter().all(u8::is_ascii_lowercase),
-        _ => false,
-    }
+    // A misspelt `--name=value` counts too, because almost any text passes for a secret.
+    let is_name = name.starts_with(|c: char| c.is_ascii_lowercase())
+        && name
+            .chars()
+            .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c));
+    let is_assignment = is_name && value.contains(|c| c != '=');
+
+    let is_words = name.chars().all(|c| c.is_ascii_lowercase() || c == '-');
+    is_words || is_assignment
 }
 
 /// Collects the flags whose values are secrets, with their variables.
@@ -168,6 +168,7 @@ mod tests {
         }
         for line in [
             "switchboard gateway --client-token-hmac-secret-key --client-token-audience=my-production-chat-app",
+            "switchboard gateway --client-token-hmac-secret-key --client_token_audiance=my-app",
             "switchboard status --key -o json",
             "switchboard status",
             "switchboard status --key",

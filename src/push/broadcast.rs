@@ -17,8 +17,8 @@ use std::sync::Arc;
 
 use switchboard_directory::{Epoch, Revision, Session, scope};
 use switchboard_wire::delivery::{
-    Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, Message,
-    RESULTS_MAX, Recipients,
+    BroadcastFilter, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, Message,
+    RESULTS_MAX, Recipients, SmallList,
 };
 
 use crate::request::{PushRefused, PushReport, PushRequest, PushResult, Target};
@@ -63,7 +63,7 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         requests: &[PushRequest],
         context: BatchContext<'_>,
-    ) -> Batch<PushResult> {
+    ) -> SmallList<PushResult> {
         let mut attempts = self.begin_broadcasts(requests, context).await;
         self.send_broadcasts(&mut attempts, context).await;
         self.finish_broadcasts(requests, attempts, context).await
@@ -74,7 +74,7 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         requests: &'r [PushRequest],
         context: BatchContext<'_>,
-    ) -> Batch<Attempt<'r>> {
+    ) -> SmallList<Attempt<'r>> {
         let mut is_confirmed = context.is_confirmed();
         let mut before = self.resolve_gateways(requests).await;
 
@@ -95,10 +95,10 @@ impl<V: View, L: Local> Router<V, L> {
     pub(super) async fn finish_broadcasts(
         &self,
         requests: &[PushRequest],
-        mut attempts: Batch<Attempt<'_>>,
+        mut attempts: SmallList<Attempt<'_>>,
         context: BatchContext<'_>,
-    ) -> Batch<PushResult> {
-        let progress: Batch<_> = attempts.iter_mut().map(Attempt::take_progress).collect();
+    ) -> SmallList<PushResult> {
+        let progress: SmallList<_> = attempts.iter_mut().map(Attempt::take_progress).collect();
         let is_final = |(progress, attempt): (&Progress, &Attempt<'_>)| {
             progress.is_settled() || (attempt.is_confirmed && progress.results.is_empty())
         };
@@ -117,9 +117,9 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         requests: &[PushRequest],
         firsts: &[Attempt<'_>],
-        mut progress: Batch<Progress>,
+        mut progress: SmallList<Progress>,
         context: BatchContext<'_>,
-    ) -> Batch<PushResult> {
+    ) -> SmallList<PushResult> {
         let has_miss = progress.iter().any(|progress| progress.results.is_empty());
         self.count_reresolve(if has_miss { "miss" } else { "unreachable" });
 
@@ -271,8 +271,8 @@ impl<V: View, L: Local> Router<V, L> {
 }
 
 /// Deliveries to all gateways of these attempts.
-pub(super) fn sort_by_gateway(attempts: &[Attempt<'_>]) -> Batch<GatewayBatch> {
-    let mut batches = Batch::new();
+pub(super) fn sort_by_gateway(attempts: &[Attempt<'_>]) -> SmallList<GatewayBatch> {
+    let mut batches = SmallList::new();
     for (position, attempt) in attempts.iter().enumerate() {
         for (gateway, _) in &attempt.gateways {
             let batch = GatewayBatch::of(&mut batches, gateway.epoch, &gateway.session);
@@ -381,7 +381,7 @@ impl Gateway {
     }
 
     /// Adds the deliveries of a broadcast for this gateway.
-    fn add_deliveries(&self, request: &PushRequest, to: &mut Batch<Delivery>) {
+    fn add_deliveries(&self, request: &PushRequest, to: &mut SmallList<Delivery>) {
         let PushRequest {
             target,
             message,
@@ -642,7 +642,7 @@ impl Progress {
         totals.failed += totals.unanswered.len() as u64;
 
         // The list is cut, so failures and replies come first.
-        let mut results: Batch<_> = self
+        let mut results: SmallList<_> = self
             .results
             .into_iter()
             .flat_map(|(_, result)| result.receipts)

@@ -11,13 +11,11 @@ use switchboard_runtime::clock::millis;
 use switchboard_runtime::random;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::call::{Call, CallOutcome, Interruption, Obstacle};
-use switchboard_wire::frames::{QueryAnswer, QueryRequest};
-use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
-use switchboard_wire::versions::CALLS;
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse};
 
 use crate::links::{ANSWER_GRACE, GatewayLinks, GatewayPeer, QueryLinks};
 
-type Link = Arc<RequestLink<QueryAnswer>>;
+type Link = Arc<RequestLink<GatewayResponse>>;
 
 /// Time after which one of our gateways answers although the subscribers are the same. The link
 /// itself notices a silent gateway.
@@ -25,10 +23,6 @@ const WAIT_AT_GATEWAY: Duration = Duration::from_secs(1800);
 
 /// The same for a process behind a session stream, which keeps a cancelled wait until its end.
 const WAIT_AT_PROCESS: Duration = Duration::from_secs(120);
-
-/// The same for a gateway of an earlier release, where such a wait takes the place of other
-/// queries.
-const WAIT_AT_EARLIER_RELEASE: Duration = Duration::from_secs(10);
 
 /// Time beside such a wait for the answer.
 const CHANGE_GRACE: Duration = Duration::from_secs(10);
@@ -67,9 +61,7 @@ impl CallLinks {
         let peer = GatewayPeer::carrier_of(session).or_else(|| GatewayPeer::of(session))?;
         let link = self.links.open(&peer, None).await?;
 
-        let wait = if link.version() < CALLS {
-            WAIT_AT_EARLIER_RELEASE
-        } else if session.attachment.is_some() {
+        let wait = if session.attachment.is_some() {
             WAIT_AT_PROCESS
         } else {
             WAIT_AT_GATEWAY
@@ -81,14 +73,6 @@ impl CallLinks {
             timeout_ms: u32::try_from(millis(wait)).unwrap_or(u32::MAX),
         };
 
-        // Such a gateway knows no cancellation, so it gets a plain query.
-        if link.version() < CALLS {
-            return self
-                .links
-                .ask_session(epoch, session, ask, wait + CHANGE_GRACE)
-                .await;
-        }
-
         let ask = match &session.attachment {
             Some(attachment) => {
                 let number = attachment.number;
@@ -98,16 +82,14 @@ impl CallLinks {
         };
 
         let answered = async {
-            let pending = link
-                .send(|id| QueryRequest::new(link.version(), id, ask))
-                .await;
+            let pending = link.send(|id| GatewayRequest { id, ask }).await;
             let mut sent = SentCall {
                 request: Some((Arc::clone(&link), pending.id())),
                 cancellations: &self.cancellations,
             };
             let answer = pending.answer().await;
             sent.request = None;
-            answer.ok().map(GatewayAnswer::from)
+            answer.ok().map(|response| response.answer)
         };
         Deadline::after(wait + CHANGE_GRACE)
             .limit(answered)
@@ -115,25 +97,18 @@ impl CallLinks {
             .ok()?
     }
 
-    /// Returns the link to a gateway that knows calls.
+    /// Returns the link to a gateway.
     pub(super) async fn open(&self, to: &GatewayPeer, call: &Call) -> Result<Link, Obstacle> {
-        let link = self
-            .links
-            .open(to, call.trace.as_deref())
-            .await
-            .ok_or(Obstacle::Unreachable)?;
-        if link.version() < CALLS {
-            Err(Obstacle::UnsupportedGateway)
-        } else {
-            Ok(link)
-        }
+        let link = self.links.open(to, call.trace.as_deref()).await;
+        link.ok_or(Obstacle::Unreachable)
     }
 
     /// Sends a call, and waits for its outcome. The gateway keeps the timeout. A late gateway does
     /// not end the link, on which other calls may have minutes left.
     pub(super) async fn call(&self, link: Link, call: Call) -> CallOutcome {
         let deadline = Deadline::after(call.answer_within() + ANSWER_GRACE);
-        let sending = link.send(|id| QueryRequest::new(link.version(), id, GatewayAsk::Call(call)));
+        let ask = GatewayAsk::Call(call);
+        let sending = link.send(|id| GatewayRequest { id, ask });
         let Ok(pending) = deadline.limit(sending).await else {
             return Obstacle::Stalled.into();
         };
@@ -145,7 +120,7 @@ impl CallLinks {
         let Ok(answer) = deadline.limit(pending.answer()).await else {
             return Interruption::Timeout.into();
         };
-        let outcome = match answer.map(GatewayAnswer::from) {
+        let outcome = match answer.map(|response| response.answer) {
             Ok(GatewayAnswer::Called(outcome)) => outcome,
             Err(_) if link.farewell().is_some() => Obstacle::Unreachable.into(),
             _ => return Interruption::GatewayLost.into(),
@@ -163,8 +138,8 @@ impl Drop for SentCall<'_> {
             return;
         };
         self.cancellations.run(async move {
-            link.send(|id| QueryRequest::new(link.version(), id, GatewayAsk::CancelCall(request)))
-                .await;
+            let ask = GatewayAsk::CancelCall(request);
+            link.send(|id| GatewayRequest { id, ask }).await;
         });
     }
 }

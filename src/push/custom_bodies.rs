@@ -8,12 +8,12 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use switchboard_directory::{ConnectionId, Epoch, scope};
+use switchboard_runtime::random;
 use switchboard_wire::call::{Call, CallAnswer, CallOutcome, Interruption, Obstacle};
 use switchboard_wire::delivery::{
     BroadcastFilter, BroadcastTotals, ClientReply, Delivery, DeliveryResult, Message, Payload,
     Receipt, Recipients,
 };
-use switchboard_wire::legacy::EmptyPush;
 use switchboard_wire::peer::{Ack, MissedPushes, TargetStatus};
 use switchboard_wire::session_stream::{
     BroadcastResult, CallResultBody, CallStatus, ConnectionResult, ConnectionResults,
@@ -31,6 +31,30 @@ pub(crate) struct WithKind<T> {
     pub(crate) fields: T,
 }
 
+/// Call or notice for a `deliver_url`. It poses as a push to no connections, and so is harmless to
+/// a gateway that knows only pushes.
+#[derive(Serialize)]
+pub(crate) struct EmptyPush<'a> {
+    id: Box<str>,
+    connections: [(); 0],
+    data: (),
+    #[serde(skip_serializing_if = "Option::is_none")]
+    call: Option<Body<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    missed: Option<&'a MissedPushes>,
+}
+
+/// Body of a notice of missed pushes to a `deliver_url`.
+pub(crate) fn notice_for_url(missed: &MissedPushes) -> EmptyPush<'_> {
+    EmptyPush {
+        id: random::nonce_after("m-"),
+        connections: [],
+        data: (),
+        call: None,
+        missed: Some(missed),
+    }
+}
+
 /// Body of a push to the `deliver_url` of this session.
 pub(crate) fn push_for_url(epoch: Epoch, delivery: &Delivery) -> Body<'_> {
     Body {
@@ -43,7 +67,7 @@ pub(crate) fn push_for_url(epoch: Epoch, delivery: &Delivery) -> Body<'_> {
 ///
 /// It has `ack` and `timeout_ms` unless they are the usual ones, so that a process can answer in
 /// time when one client is slow. A `deliver_url` gets them only with `ack` `client`.
-pub(crate) fn push_for_stream(epoch: Epoch, delivery: &Delivery, has_kinds: bool) -> Body<'_> {
+pub(crate) fn push_for_stream(epoch: Epoch, delivery: &Delivery) -> Body<'_> {
     let message = &delivery.message;
     let mut body = push(epoch, delivery);
     body.ack = message.ack;
@@ -51,11 +75,8 @@ pub(crate) fn push_for_stream(epoch: Epoch, delivery: &Delivery, has_kinds: bool
         body.timeout_ms = Some(answer_ms(message.timeout_ms));
     }
 
-    // A receiver of 0.4.0 derives these facts from other fields.
-    if has_kinds {
-        body.kind = Some(body.kind_of_push());
-        body.keyed = message.is_keyed;
-    }
+    body.kind = Some(body.kind_of_push());
+    body.keyed = message.is_keyed;
     body
 }
 
@@ -212,17 +233,23 @@ fn reply_of(result: &ConnectionResult) -> Option<ClientReply> {
     reply.map(|reply| Ok(Arc::from(reply)))
 }
 
-/// Body of a call for a receiver that has asked for kinds.
-pub(crate) fn call_with_kind(call: &Call) -> Body<'_> {
+/// Body of a call on a session stream.
+pub(crate) fn call_for_stream(call: &Call) -> Body<'_> {
     Body {
         kind: Some(DeliveryKind::Call),
         ..call_fields(call)
     }
 }
 
-/// Body of a call for any other receiver.
-pub(crate) fn call_without_kind(call: &Call) -> EmptyPush<'_, Body<'_>> {
-    EmptyPush::of_call(&call.message.id, call_fields(call))
+/// Body of a call to a `deliver_url`.
+pub(crate) fn call_for_url(call: &Call) -> EmptyPush<'_> {
+    EmptyPush {
+        id: (*call.message.id).into(),
+        connections: [],
+        data: (),
+        call: Some(call_fields(call)),
+        missed: None,
+    }
 }
 
 fn call_fields(call: &Call) -> Body<'_> {

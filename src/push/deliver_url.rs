@@ -12,7 +12,7 @@ use smallvec::smallvec;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Epoch;
 use switchboard_runtime::net::http::{Client, ClientError, without_secrets};
-use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
+use switchboard_wire::delivery::{Delivery, DeliveryFailure, DeliveryResult, SmallList};
 
 use crate::custom_bodies::{push_for_url, result_of};
 use crate::recovery::backlog::{MissedNotices, Way};
@@ -68,7 +68,7 @@ pub(super) struct Posts<'a> {
 
 impl Posts<'_> {
     /// Posts messages, and returns one result for each.
-    pub(super) async fn deliver(&self, deliveries: &[Delivery]) -> Batch<DeliveryResult> {
+    pub(super) async fn deliver(&self, deliveries: &[Delivery]) -> SmallList<DeliveryResult> {
         if deliveries.len() > 1 && self.http.has_header(self.url, TAKES_BATCHES) {
             self.deliver_together(deliveries).await
         } else {
@@ -78,8 +78,8 @@ impl Posts<'_> {
 
     /// Requests may overtake each other, so a message waits for the answers to earlier ones with
     /// the same recipients. After a broadcast without an answer no further one is sent.
-    async fn deliver_each(&self, deliveries: &[Delivery]) -> Batch<DeliveryResult> {
-        let mut results = Batch::from_elem(DeliveryFailure::NotSent.into(), deliveries.len());
+    async fn deliver_each(&self, deliveries: &[Delivery]) -> SmallList<DeliveryResult> {
+        let mut results = SmallList::from_elem(DeliveryFailure::NotSent.into(), deliveries.len());
         let mut is_lost = false;
 
         for wave in waves(deliveries) {
@@ -103,8 +103,8 @@ impl Posts<'_> {
     }
 
     /// Posts one request, or several in turn if the messages are too large for one.
-    async fn deliver_together(&self, mut deliveries: &[Delivery]) -> Batch<DeliveryResult> {
-        let mut results = Batch::new();
+    async fn deliver_together(&self, mut deliveries: &[Delivery]) -> SmallList<DeliveryResult> {
+        let mut results = SmallList::new();
         let mut is_lost = false;
 
         while !deliveries.is_empty() {
@@ -127,7 +127,7 @@ impl Posts<'_> {
     async fn post_batch(
         &self,
         deliveries: &[Delivery],
-    ) -> Result<Batch<DeliveryResult>, DeliveryFailure> {
+    ) -> Result<SmallList<DeliveryResult>, DeliveryFailure> {
         let batch = deliveries
             .iter()
             .map(|delivery| push_for_url(self.epoch, delivery))

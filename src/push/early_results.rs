@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::Either;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
-use switchboard_wire::delivery::{Batch, DeliveryResult, EarlyResults};
+use switchboard_wire::delivery::{DeliveryResult, EarlyResults, SmallList};
 
 /// Longest time for which a result waits for the others of its frame. Healthy clients need less, so
 /// the usual frame has one answer.
@@ -21,12 +21,12 @@ pub async fn collect<F: Future<Output = DeliveryResult>>(
     pending: impl ExactSizeIterator<Item = F>,
     linger: Deadline,
     on_early: OnEarlyResults<'_>,
-) -> Batch<DeliveryResult> {
+) -> SmallList<DeliveryResult> {
     if let Some(on_early) = on_early {
         return Box::pin(collect_lingering(pending, linger, on_early)).await;
     }
 
-    let mut results = Batch::with_capacity(pending.len());
+    let mut results = SmallList::with_capacity(pending.len());
     for result in pending {
         results.push(result.await);
     }
@@ -38,8 +38,8 @@ async fn collect_lingering<F: Future<Output = DeliveryResult>>(
     mut pending: impl ExactSizeIterator<Item = F>,
     linger: Deadline,
     on_early: &(dyn Fn(EarlyResults) + Sync),
-) -> Batch<DeliveryResult> {
-    let mut results = Batch::with_capacity(pending.len());
+) -> SmallList<DeliveryResult> {
+    let mut results = SmallList::with_capacity(pending.len());
     let mut linger = pin!(linger.passed());
     while let Some(next) = pending.next() {
         let mut next = pin!(next);
@@ -58,10 +58,10 @@ async fn collect_lingering<F: Future<Output = DeliveryResult>>(
 
 /// Reports the known results, and the others as they come, until the last one.
 async fn collect_rest(
-    mut results: Batch<DeliveryResult>,
+    mut results: SmallList<DeliveryResult>,
     rest: Vec<impl Future<Output = DeliveryResult>>,
     on_early: &(dyn Fn(EarlyResults) + Sync),
-) -> Batch<DeliveryResult> {
+) -> SmallList<DeliveryResult> {
     let mut unreported: EarlyResults = results.iter().cloned().enumerate().collect();
     let mut open = FuturesUnordered::new();
     for result in rest {

@@ -138,7 +138,7 @@ impl Counts {
             } else if is_notice && receipt.status == TargetStatus::Queued {
                 "missed"
             } else {
-                status_word(receipt.status)
+                receipt.status.as_str()
             }
         };
 
@@ -166,7 +166,7 @@ impl Counts {
                 }) => counts.add_broadcast(totals),
                 Ok(report) => {
                     for receipt in &report.results {
-                        counts.add(status_word(receipt.status), 1);
+                        counts.add(receipt.status.as_str(), 1);
                     }
                 }
                 Err(refused) => counts.add(refused.word(), 1),
@@ -199,19 +199,5 @@ impl Counts {
         } else {
             parts.join(", ")
         }
-    }
-}
-
-fn status_word(status: TargetStatus) -> &'static str {
-    match status {
-        TargetStatus::Acked => "acked",
-        TargetStatus::Written => "written",
-        TargetStatus::Gone => "gone",
-        TargetStatus::Fenced => "fenced",
-        TargetStatus::Slow => "slow",
-        TargetStatus::Unreachable => "unreachable",
-        TargetStatus::Timeout => "timeout",
-        TargetStatus::Queued => "queued",
-        TargetStatus::Refused => "refused",
     }
 }

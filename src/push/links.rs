@@ -16,12 +16,13 @@ use switchboard_runtime::net::has_host_name;
 use switchboard_runtime::net::tls::PeerName;
 use switchboard_runtime::random::{self, Hashing};
 use switchboard_wire::delivery::{
-    Batch, Delivery, DeliveryBatch, DeliveryFailure, DeliveryResult, EarlyResults, Recipients,
+    BatchResults, Delivery, DeliveryBatch, DeliveryFailure, DeliveryResult, EarlyResults,
+    Recipients, SmallList,
 };
-use switchboard_wire::frames::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
-use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Hello, Purpose};
+use switchboard_wire::peer::{
+    GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Hello, Purpose,
+};
 use switchboard_wire::tagged;
-use switchboard_wire::versions::{EARLY_RESULTS, SESSION_STREAMS};
 use tokio::time::Instant;
 
 use crate::early_results::OnEarlyResults;
@@ -50,19 +51,10 @@ const FAILURE_REMEMBERED: Duration = Duration::from_millis(100);
 pub(crate) const ANSWER_GRACE: Duration = Duration::from_millis(500);
 
 /// Links for messages.
-pub type Links = GatewayLinks<LinkAnswer>;
+pub type Links = GatewayLinks<BatchResults>;
 
 /// Links for queries.
-pub type QueryLinks = GatewayLinks<QueryAnswer>;
-
-/// Reason why a query has no answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum QueryFailure {
-    /// The gateway can't be reached, or has not answered in time.
-    Silent,
-    /// The gateway is of a release that does not know the query.
-    Unsupported,
-}
+pub type QueryLinks = GatewayLinks<GatewayResponse>;
 
 /// Links to gateways that answer with `A`. Cheap to clone; clones share the links.
 #[derive(Debug)]
@@ -178,22 +170,6 @@ impl Links {
         Self::with(Hello::new(cluster, name, Purpose::Link), routes)
     }
 
-    /// Whether a gateway keeps the order of a sender's frames. `None` if it can't be reached.
-    pub(crate) async fn keeps_order(
-        &self,
-        to: &GatewayPeer,
-        trace: Option<&Arc<Trace>>,
-    ) -> Option<bool> {
-        let link = self.open(to, trace.map(Arc::as_ref)).await?;
-        Some(LinkRequest::keeps_order(link.version()))
-    }
-
-    /// Whether a link to the gateway is open, and can bring early results.
-    pub(crate) fn has_early_results(&self, to: &GatewayPeer) -> bool {
-        self.cached(to)
-            .is_some_and(|link| link.version() >= EARLY_RESULTS)
-    }
-
     /// Sends messages, and returns one result for each. Calls `entered` when all are in the link.
     pub(crate) async fn deliver(
         &self,
@@ -202,9 +178,9 @@ impl Links {
         trace: Option<&Arc<Trace>>,
         entered: impl FnOnce(),
         on_early: OnEarlyResults<'_>,
-    ) -> Batch<DeliveryResult> {
+    ) -> SmallList<DeliveryResult> {
         let count = deliveries.len();
-        let mut results = Batch::with_capacity(count);
+        let mut results = SmallList::with_capacity(count);
         let mut entered = Some(entered);
         let is_lost = |result: &DeliveryResult| {
             use DeliveryFailure::{NoAnswer, NotSent, StreamLate, StreamLost};
@@ -223,8 +199,8 @@ impl Links {
             // The indexes of early results are those of their frame.
             let on_early = on_early.filter(|_| results.is_empty());
 
-            self.deliver_part(to, part, trace, entered, on_early, &mut results)
-                .await;
+            let sent = self.deliver_part(to, part, trace, entered, on_early).await;
+            results.extend(sent.into_iter().flatten());
             results.resize(end, DeliveryFailure::NotSent.into());
             deliveries = rest;
         }
@@ -233,8 +209,8 @@ impl Links {
         results
     }
 
-    /// Adds the results of the deliveries that are sent. A gateway that does not read fills its
-    /// link, and a frame that gets no room there before its timeout is not sent.
+    /// Sends one frame, and returns its results. A gateway that does not read fills its link,
+    /// and a frame that gets no room there before its timeout is not sent.
     async fn deliver_part(
         &self,
         to: Destination<'_>,
@@ -242,43 +218,30 @@ impl Links {
         trace: Option<&Arc<Trace>>,
         entered: Option<impl FnOnce()>,
         on_early: OnEarlyResults<'_>,
-        results: &mut Batch<DeliveryResult>,
-    ) {
+    ) -> Option<SmallList<DeliveryResult>> {
         let timeout = timeout_of(deliveries);
         let room_by = Deadline::after(timeout);
         let opening = self.open(to.gateway, trace.map(Arc::as_ref));
-        let Ok(Some(link)) = room_by.limit(opening).await else {
-            return;
+        let link = room_by.limit(opening).await.ok()??;
+
+        let frame = |id| {
+            let mut batch = DeliveryBatch {
+                id,
+                deliveries: deliveries.iter().cloned().collect(),
+                trace: trace.cloned(),
+                takes_early_results: on_early.is_some(),
+                ..DeliveryBatch::default()
+            };
+            self.address(&mut batch, to);
+            batch
         };
-
-        let version = link.version();
-        if (to.stream.is_some() && version < SESSION_STREAMS)
-            || !LinkRequest::fits(version, deliveries)
-        {
-            return;
-        }
-
-        // All frames leave before the first wait for an answer, so they share one round trip.
-        let mut frames = Batch::new();
-        for part in LinkRequest::split(version, deliveries) {
-            let address = |batch: &mut DeliveryBatch| {
-                self.address(batch, to);
-                batch.takes_early_results = on_early.is_some();
-            };
-            let frame = |id| LinkRequest::new(version, id, part, trace).with(address);
-            let Ok(sent) = room_by.limit(link.send(frame)).await else {
-                break;
-            };
-            frames.push((part, sent));
-        }
-        if let Some(entered) = entered.filter(|_| !frames.is_empty()) {
+        let sent = room_by.limit(link.send(frame)).await.ok()?;
+        if let Some(entered) = entered {
             entered();
         }
 
         let answer_by = Deadline::after(timeout + ANSWER_GRACE);
-        for (part, sent) in frames {
-            results.extend(results_of(&link, sent, to, part, answer_by, on_early).await);
-        }
+        Some(results_of(&link, sent, to, deliveries, answer_by, on_early).await)
     }
 
     fn address(&self, batch: &mut DeliveryBatch, to: Destination<'_>) {
@@ -294,16 +257,16 @@ impl Links {
 
 /// Waits for the answer to a frame, and returns one result for each of its deliveries.
 async fn results_of(
-    link: &RequestLink<LinkAnswer>,
-    sent: PendingRequest<LinkAnswer>,
+    link: &RequestLink<BatchResults>,
+    sent: PendingRequest<BatchResults>,
     to: Destination<'_>,
     deliveries: &[Delivery],
     deadline: Deadline,
     on_early: OnEarlyResults<'_>,
-) -> Batch<DeliveryResult> {
+) -> SmallList<DeliveryResult> {
     let mut known = EarlyResults::new();
-    let pass_on = |answer: LinkAnswer| {
-        let mut early = answer.early_results().cloned().unwrap_or_default();
+    let pass_on = |answer: BatchResults| {
+        let mut early = answer.early.unwrap_or_default();
         // These indexes come from another process.
         early.retain(|(index, _)| *index < deliveries.len());
         known.extend_from_slice(&early);
@@ -313,15 +276,15 @@ async fn results_of(
     };
 
     let mut results = match link.last_answer(sent, deadline.left(), pass_on).await {
-        Ok(answer) => answer.into_results(deliveries),
+        Ok(answer) => answer.results,
         // After the deadline, the answer may have come before the stop notice and unseen.
         Err(_) if link.farewell().is_some() && !deadline.has_passed() => {
-            Batch::from_elem(DeliveryFailure::NotSent.into(), deliveries.len())
+            SmallList::from_elem(DeliveryFailure::NotSent.into(), deliveries.len())
         }
         Err(_) if to.stream.is_some() && !link.is_open() => {
             deliveries.iter().map(lost_with_carrier).collect()
         }
-        Err(_) => Batch::new(),
+        Err(_) => SmallList::new(),
     };
     results.resize(deliveries.len(), DeliveryFailure::NoAnswer.into());
 
@@ -373,7 +336,14 @@ impl QueryLinks {
         ask: GatewayAsk,
         within: Duration,
     ) -> Option<GatewayAnswer> {
-        self.try_ask(to, ask, within).await.ok()
+        let asked = async {
+            let link = self.open(to, None).await?;
+            let sent = link.send(|id| GatewayRequest { id, ask }).await;
+            link.answer(sent, within).await.ok()
+        };
+
+        let deadline = Deadline::after(within + ANSWER_GRACE);
+        Some(deadline.limit(asked).await.ok()??.answer)
     }
 
     /// Like [`Self::ask`], for the gateway of a session, or for the process behind its stream.
@@ -393,40 +363,6 @@ impl QueryLinks {
         let ask = GatewayAsk::Carried(AttachmentId { epoch, number }, Box::new(ask));
         let answer = self.ask(&carrier, ask, within).await;
         answer.filter(|answer| *answer != GatewayAnswer::Unanswered)
-    }
-
-    /// Version of the protocol on the open link to the gateway of a session.
-    pub fn version_of(&self, session: &Session) -> Option<u8> {
-        Some(self.cached(&GatewayPeer::of(session)?)?.version())
-    }
-
-    /// Like [`Self::ask`], with the reason for a missing answer.
-    pub(crate) async fn try_ask(
-        &self,
-        to: &GatewayPeer,
-        ask: GatewayAsk,
-        within: Duration,
-    ) -> Result<GatewayAnswer, QueryFailure> {
-        let asked = async {
-            let link = self.open(to, None).await.ok_or(QueryFailure::Silent)?;
-            if link.version() < ask.since() {
-                return Err(QueryFailure::Unsupported);
-            }
-
-            let sent = link
-                .send(|id| QueryRequest::new(link.version(), id, ask))
-                .await;
-            link.answer(sent, within)
-                .await
-                .map_err(|_| QueryFailure::Silent)
-        };
-
-        let deadline = Deadline::after(within + ANSWER_GRACE);
-        let answer = deadline
-            .limit(asked)
-            .await
-            .unwrap_or(Err(QueryFailure::Silent))?;
-        Ok(answer.into())
     }
 }
 
@@ -552,7 +488,6 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
 mod tests {
     use switchboard_runtime::net::framed::encode;
     use switchboard_wire::delivery::{Message, Payload};
-    use switchboard_wire::versions::TAGGED_FRAMES;
 
     use super::*;
 
@@ -565,18 +500,16 @@ mod tests {
         let all = vec![
             Delivery {
                 message,
-                to: Recipients::Connections(Batch::new()),
+                to: Recipients::Connections(SmallList::new()),
                 resolved: 0,
                 granted: 0
             };
             10_000
         ];
-        let frame = encode(&LinkRequest::new(
-            TAGGED_FRAMES,
-            1,
-            &all[..fitting_count(&all)],
-            None,
-        ));
+        let frame = encode(&DeliveryBatch {
+            deliveries: all[..fitting_count(&all)].iter().cloned().collect(),
+            ..DeliveryBatch::default()
+        });
         assert!(frame.len() < tagged::FRAME_BYTES_MAX);
     }
 }

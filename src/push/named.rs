@@ -17,9 +17,8 @@ use futures_util::{FutureExt, StreamExt, TryFutureExt, stream};
 use smallvec::smallvec;
 use switchboard_directory::ConnectionId;
 use switchboard_wire::delivery::{
-    Batch, Delivery, DeliveryFailure, DeliveryResult, Receipt, Recipients,
+    CONNECTIONS_MAX, Delivery, DeliveryFailure, DeliveryResult, Receipt, Recipients, SmallList,
 };
-use switchboard_wire::legacy::CONNECTIONS_MAX;
 use switchboard_wire::peer::{TargetStatus, Who};
 
 use crate::request::{PushRefused, PushReport, PushRequest, PushResult, Target};
@@ -40,7 +39,7 @@ pub(super) struct Attempt<'r> {
     resolution: Resolution,
     /// Whether a linearizable read came before the resolution.
     is_confirmed: bool,
-    pub(super) receipts: Batch<Receipt>,
+    pub(super) receipts: SmallList<Receipt>,
     /// Receipts of the first attempt that this one is to replace.
     failed: Vec<Receipt>,
     /// Receipts whose gateway has not answered.
@@ -55,7 +54,7 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         requests: &[PushRequest],
         context: BatchContext<'_>,
-    ) -> Batch<PushResult> {
+    ) -> SmallList<PushResult> {
         let mut attempts = self.begin_named(requests, context).await;
         self.attempt(&mut attempts, context).await;
         self.finish_named(requests, &mut attempts, context).await
@@ -66,7 +65,7 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         requests: &'r [PushRequest],
         context: BatchContext<'_>,
-    ) -> Batch<Attempt<'r>> {
+    ) -> SmallList<Attempt<'r>> {
         let attempts = self.first_attempts(requests, context).await;
         if context.run.is_some()
             && attempts.iter().any(Attempt::needs_confirmation)
@@ -92,12 +91,12 @@ impl<V: View, L: Local> Router<V, L> {
         requests: &[PushRequest],
         attempts: &mut [Attempt<'_>],
         context: BatchContext<'_>,
-    ) -> Batch<PushResult> {
+    ) -> SmallList<PushResult> {
         if attempts.iter().any(Attempt::needs_retry) {
             Box::pin(self.retry(requests, attempts, context)).await;
         }
 
-        let mut results: Batch<_> = attempts.iter_mut().map(Attempt::conclude).collect();
+        let mut results: SmallList<_> = attempts.iter_mut().map(Attempt::conclude).collect();
 
         let may_miss =
             |position: &usize| self.may_miss_detached(&requests[*position], &results[*position]);
@@ -113,7 +112,7 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         requests: &'r [PushRequest],
         context: BatchContext<'_>,
-    ) -> Batch<Attempt<'r>> {
+    ) -> SmallList<Attempt<'r>> {
         let is_confirmed = context.is_confirmed();
         let attempt = |(request, resolution)| Attempt {
             is_confirmed,
@@ -253,7 +252,7 @@ impl<V: View, L: Local> Router<V, L> {
             gateway: Arc::clone(&found.session.gateway),
             ..Receipt::new(found.id, TargetStatus::Unreachable)
         });
-        let mut missed = Batch::new();
+        let mut missed = SmallList::new();
         add(&mut missed, attempt.request, found, 0);
         let trace = context.trace.map(Arc::as_ref);
         self.notices.add_overtaken(found, &missed[0], trace).await;
@@ -394,8 +393,8 @@ impl<V: View, L: Local> Router<V, L> {
 pub(super) fn sort_by_gateway(
     attempts: &[Attempt<'_>],
     mut admits: impl FnMut(usize, &Endpoint) -> bool,
-) -> Batch<GatewayBatch> {
-    let mut batches = Batch::new();
+) -> SmallList<GatewayBatch> {
+    let mut batches = SmallList::new();
     for (position, attempt) in attempts.iter().enumerate() {
         let Ok(AtRevision { value, revision }) = &attempt.resolution else {
             continue;
@@ -416,7 +415,12 @@ pub(super) fn sort_by_gateway(
 }
 
 /// Adds a connection to the deliveries of its gateway. A list of users shares one delivery.
-fn add(deliveries: &mut Batch<Delivery>, request: &PushRequest, found: &Endpoint, revision: u64) {
+fn add(
+    deliveries: &mut SmallList<Delivery>,
+    request: &PushRequest,
+    found: &Endpoint,
+    revision: u64,
+) {
     match deliveries.last_mut() {
         Some(Delivery {
             message,
@@ -478,7 +482,7 @@ impl<'r> Attempt<'r> {
             request,
             resolution,
             is_confirmed: false,
-            receipts: Batch::new(),
+            receipts: SmallList::new(),
             failed: Vec::new(),
             unanswered: 0,
             refusal: None,

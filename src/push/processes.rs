@@ -12,7 +12,8 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_directory::{Epoch, Revision, Session};
 use switchboard_wire::delivery::{
-    Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryResult, Message, Payload, Recipients,
+    BroadcastFilter, BroadcastTotals, Delivery, DeliveryResult, Message, Payload, Recipients,
+    SmallList,
 };
 
 use crate::request::{Processes, PushRefused, PushReport, PushRequest, PushResult, Target};
@@ -39,9 +40,9 @@ struct Receivers {
 #[derive(Debug)]
 struct Resolution {
     revision: Revision,
-    batches: Batch<GatewayBatch>,
+    batches: SmallList<GatewayBatch>,
     /// Receivers of each push.
-    receivers: Batch<Receivers>,
+    receivers: SmallList<Receivers>,
 }
 
 /// Part of a push that one process gets.
@@ -60,7 +61,7 @@ impl<V: View, L: Local> Router<V, L> {
         requests: &[PushRequest],
         context: BatchContext<'_>,
         is_stale: bool,
-        mut report: impl FnMut(Batch<(usize, PushResult)>),
+        mut report: impl FnMut(SmallList<(usize, PushResult)>),
     ) {
         let resolving = self.resolve_processes(requests, is_stale);
         let Ok(mut found) = context.deadline.limit(resolving).await else {
@@ -75,7 +76,7 @@ impl<V: View, L: Local> Router<V, L> {
         };
         let mut sends: FuturesUnordered<_> = found.batches.into_iter().map(send).collect();
 
-        let mut positions: Batch<_> = (0..requests.len()).collect();
+        let mut positions: SmallList<_> = (0..requests.len()).collect();
         loop {
             positions.retain(|position| found.receivers[*position].open == 0);
             let conclude = |position: usize| {
@@ -125,8 +126,8 @@ impl<V: View, L: Local> Router<V, L> {
     async fn resolve_processes(&self, requests: &[PushRequest], is_stale: bool) -> Resolution {
         let mut resolution = Resolution {
             revision: self.view.revision(),
-            batches: Batch::new(),
-            receivers: Batch::with_capacity(requests.len()),
+            batches: SmallList::new(),
+            receivers: SmallList::with_capacity(requests.len()),
         };
 
         let lacks_joins = is_stale || self.view.outage().has_ended_within(CATCH_UP);
@@ -143,7 +144,7 @@ impl<V: View, L: Local> Router<V, L> {
         for request in requests {
             let processes = processes_of(request);
             // `found` has the topics of each push, followed by its fallback if that was looked up.
-            let of_topics: Batch<_> = found.by_ref().take(processes.topics.len()).collect();
+            let of_topics: SmallList<_> = found.by_ref().take(processes.topics.len()).collect();
             let fallback = if finds_fallback && processes.fallback.is_some() {
                 found.next()
             } else {
@@ -161,7 +162,7 @@ impl Resolution {
     fn add(
         &mut self,
         request: &PushRequest,
-        of_topics: Batch<TopicSessions>,
+        of_topics: SmallList<TopicSessions>,
         fallback: Option<TopicSessions>,
     ) {
         let processes = processes_of(request);
@@ -248,7 +249,7 @@ impl Processes {
 /// everything.
 fn shares_of(
     processes: &Processes,
-    of_topics: Batch<TopicSessions>,
+    of_topics: SmallList<TopicSessions>,
     fallback: Option<TopicSessions>,
 ) -> BTreeMap<Epoch, Share> {
     let attached = |of: TopicSessions| {

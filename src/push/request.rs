@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use switchboard_directory::{ConnectionId, Epoch, Revision};
-use switchboard_wire::delivery::{Batch, BroadcastTotals, Message, Receipt};
+use switchboard_wire::delivery::{BroadcastTotals, Message, Receipt, SmallList};
 use switchboard_wire::peer::{Ack, Who};
 use switchboard_wire::stored::{Position, StoreError};
 use switchboard_wire::trace::Trace;
@@ -208,7 +208,7 @@ pub struct PushReport {
     pub revision: Revision,
     /// One result for each target. Empty if `except` left no target of a user who is online. A
     /// broadcast reports only some of its targets, failures first.
-    pub results: Batch<Receipt>,
+    pub results: SmallList<Receipt>,
     /// Totals of a broadcast. `None` for other pushes.
     pub totals: Option<Box<BroadcastTotals>>,
     /// Condition under which a target has got the message.

@@ -15,7 +15,7 @@ use switchboard_directory::{ConnectionId, Epoch, Session};
 use switchboard_runtime::net::http::Client;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::call::{Call, CallOutcome, Obstacle};
-use switchboard_wire::delivery::{Batch, Delivery, DeliveryResult};
+use switchboard_wire::delivery::{Delivery, DeliveryResult, SmallList};
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::peer::MissedPushes;
 use switchboard_wire::trace::Trace;
@@ -24,7 +24,7 @@ use crate::call_links::CallLinks;
 use crate::carrier::Carrier;
 use crate::early_results::OnEarlyResults;
 use crate::links::Links;
-use crate::order::{Place, Run};
+use crate::order::{LinePlace, Run};
 use crate::reattachments::Reattachments;
 use crate::recovery::backlog::MissedNotices;
 use crate::recovery::gateway_search::GatewaySearch;
@@ -53,7 +53,7 @@ pub trait Local: Send + Sync + 'static {
         deliveries: &[Delivery],
         entered: impl FnOnce() + Send,
         on_early: OnEarlyResults<'_>,
-    ) -> impl Future<Output = Batch<DeliveryResult>> + Send;
+    ) -> impl Future<Output = SmallList<DeliveryResult>> + Send;
 
     /// Writes a call to a client, and waits for its answer.
     fn call(&self, _call: Call) -> impl Future<Output = CallOutcome> + Send {
@@ -99,19 +99,19 @@ pub struct Router<V, L> {
 pub(super) struct GatewayBatch {
     pub(super) epoch: Epoch,
     pub(super) session: Arc<Session>,
-    pub(super) deliveries: Batch<Delivery>,
+    pub(super) deliveries: SmallList<Delivery>,
     /// Position of the push in the batch, for each named connection and each broadcast.
-    pub(super) positions: Batch<usize>,
+    pub(super) positions: SmallList<usize>,
     /// One result for each delivery, once they are sent.
-    pub(super) results: Batch<DeliveryResult>,
+    pub(super) results: SmallList<DeliveryResult>,
     /// Place in the line of a sequence, until the deliveries are sent.
-    pub(super) place: Option<Place>,
+    pub(super) place: Option<LinePlace>,
 }
 
 impl GatewayBatch {
     /// Finds or adds the part of a session in a list that is ordered by epoch.
     pub(super) fn of<'a>(
-        all: &'a mut Batch<Self>,
+        all: &'a mut SmallList<Self>,
         epoch: Epoch,
         session: &Arc<Session>,
     ) -> &'a mut Self {
@@ -120,9 +120,9 @@ impl GatewayBatch {
             let empty = Self {
                 epoch,
                 session: Arc::clone(session),
-                deliveries: Batch::new(),
-                positions: Batch::new(),
-                results: Batch::new(),
+                deliveries: SmallList::new(),
+                positions: SmallList::new(),
+                results: SmallList::new(),
                 place: None,
             };
             all.insert(index, empty);
@@ -251,9 +251,9 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Pushes messages, with one result for each request. Messages for the same connection arrive
     /// there in this order. Returns when every target has answered, or its message has timed out.
-    pub async fn push(&self, requests: &[PushRequest]) -> Batch<PushResult> {
+    pub async fn push(&self, requests: &[PushRequest]) -> SmallList<PushResult> {
         if requests.is_empty() {
-            return Batch::new();
+            return SmallList::new();
         }
         if !self.is_one_run(requests) {
             return Box::pin(self.push_in_runs(requests)).await;
@@ -287,14 +287,14 @@ impl<V: View, L: Local> Router<V, L> {
         requests: &[PushRequest],
         context: BatchContext<'_>,
         is_stale: bool,
-    ) -> Batch<PushResult> {
+    ) -> SmallList<PushResult> {
         let count = requests.len();
         // All pushes of a run have the same kind of target.
         let mut results = match requests.first().map(|request| &request.target) {
-            None => Batch::new(),
+            None => SmallList::new(),
             Some(target) if target.is_for_processes() => {
-                let mut results: Batch<_> = smallvec![Err(PushRefused::Timeout); count];
-                let collect = |finished: Batch<_>| {
+                let mut results: SmallList<_> = smallvec![Err(PushRefused::Timeout); count];
+                let collect = |finished: SmallList<_>| {
                     for (position, result) in finished {
                         results[position] = result;
                     }
@@ -376,8 +376,8 @@ pub(super) fn complete_report(result: &mut PushResult, request: &PushRequest, is
 pub(super) fn in_time(
     context: BatchContext<'_>,
     count: usize,
-    pushes: impl Future<Output = Batch<PushResult>>,
-) -> impl Future<Output = Batch<PushResult>> {
+    pushes: impl Future<Output = SmallList<PushResult>>,
+) -> impl Future<Output = SmallList<PushResult>> {
     // The box is made outside of the returned future, which then holds only the pointer.
     let results = Box::pin(context.deadline.limit(pushes));
     async move {

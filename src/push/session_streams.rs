@@ -10,13 +10,15 @@ use std::time::Duration;
 use smallvec::smallvec;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{AttachmentId, ConnectionId, Epoch, Session};
-use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult, EarlyResults};
+use switchboard_wire::delivery::{
+    Delivery, DeliveryFailure, DeliveryResult, EarlyResults, SmallList,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::carrier::CarriedStream;
 use crate::deliver_url::Failure;
 use crate::links::{Destination, GatewayPeer};
-use crate::order::Place;
+use crate::order::LinePlace;
 use crate::reattachments::Loss;
 use crate::recovery::backlog::Way;
 use crate::router::{Local, Router};
@@ -72,7 +74,7 @@ impl<V: View, L: Local> Router<V, L> {
         epoch: Epoch,
         deliveries: &[Delivery],
         dispatch: &Dispatch<'_>,
-    ) -> Batch<DeliveryResult> {
+    ) -> SmallList<DeliveryResult> {
         let sending = self.send_until_taken(epoch, deliveries, dispatch);
         let results = dispatch.deadline.limit(sending).await;
         let mut results =
@@ -103,7 +105,7 @@ impl<V: View, L: Local> Router<V, L> {
         epoch: Epoch,
         deliveries: &[Delivery],
         dispatch: &Dispatch<'_>,
-    ) -> Batch<DeliveryResult> {
+    ) -> SmallList<DeliveryResult> {
         let began = Instant::now();
         let Some(session) = self.wait_for_turn(epoch, dispatch).await else {
             return all_fail(deliveries, DeliveryFailure::NotSent);
@@ -166,7 +168,7 @@ impl<V: View, L: Local> Router<V, L> {
         deliveries: &[Delivery],
         indexes: &[usize],
         dispatch: &Dispatch<'_>,
-    ) -> Batch<DeliveryResult> {
+    ) -> SmallList<DeliveryResult> {
         let some: Vec<_> = indexes.iter().map(|at| deliveries[*at].clone()).collect();
         let Some(on_early) = dispatch.on_early else {
             return self.send_once(epoch, session, &some, dispatch).await;
@@ -301,7 +303,7 @@ impl<V: View, L: Local> Router<V, L> {
         session: &Session,
         deliveries: &[Delivery],
         dispatch: &Dispatch<'_>,
-    ) -> Batch<DeliveryResult> {
+    ) -> SmallList<DeliveryResult> {
         let open = dispatch.place.map(|place| place.enter(deliveries.len()));
         let results = self
             .send_to_carrier(epoch, session, deliveries, dispatch)
@@ -335,8 +337,8 @@ impl<V: View, L: Local> Router<V, L> {
         session: &Session,
         deliveries: &[Delivery],
         dispatch: &Dispatch<'_>,
-    ) -> Batch<DeliveryResult> {
-        let is_cutover = dispatch.place.is_some_and(Place::needs_cutover);
+    ) -> SmallList<DeliveryResult> {
+        let is_cutover = dispatch.place.is_some_and(LinePlace::needs_cutover);
         let entered = || dispatch.leave_line();
 
         if let Some(stream) = self.local_stream(epoch, session) {

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::{OutageCause, PushCounts, PushOutage, PushStats};
-use switchboard_wire::delivery::Batch;
+use switchboard_wire::delivery::SmallList;
+use switchboard_wire::http::{OutageCause, PushCounts, PushOutage, PushStats};
 use switchboard_wire::peer::{Ack, TargetStatus};
 
 use crate::hops;
@@ -45,7 +45,7 @@ impl PushTally {
         &self,
         router: &Router<V, L>,
         requests: &[PushRequest],
-    ) -> Batch<PushResult> {
+    ) -> SmallList<PushResult> {
         let results = router.push(requests).await;
         self.note(&*router.view, requests, &results, clock::wall_ms());
         results

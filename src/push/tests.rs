@@ -169,7 +169,10 @@ impl View for LaggingView {
         })
     }
 
-    fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<delivery::Batch<Endpoints>> {
+    fn endpoints(
+        &self,
+        whom: &mut dyn Iterator<Item = Who>,
+    ) -> Option<delivery::SmallList<Endpoints>> {
         let look = |who| match who {
             Who::User(user) => Some(self.user(&user).now_or_never()?.ok()?.endpoints()),
             Who::Holder(id) => Some(self.connection(id).now_or_never()?.ok()?.endpoints()),
@@ -361,7 +364,7 @@ impl Local for Sockets {
         deliveries: &[Delivery],
         entered: impl FnOnce() + Send,
         on_early: early_results::OnEarlyResults<'_>,
-    ) -> delivery::Batch<DeliveryResult> {
+    ) -> delivery::SmallList<DeliveryResult> {
         self.frames.lock().unwrap().push(deliveries.len());
         let late = *self.late.lock().unwrap();
         let late_until = switchboard_deadline::Deadline::after(Duration::from_secs(1));

@@ -15,7 +15,7 @@ use switchboard_directory::{
     Connection, ConnectionId, DrainMark, Epoch, LiveSession, MessageRules, Revision, Session,
     StoreChoice, Stream, StreamKind,
 };
-use switchboard_wire::delivery::Batch;
+use switchboard_wire::delivery::SmallList;
 use switchboard_wire::peer::Who;
 
 pub use crate::recovery::former_connections::{
@@ -81,7 +81,7 @@ impl From<LocatedConnection> for Endpoint {
 }
 
 /// Connections of a user, ordered by grant, or the connection with an id.
-pub type Endpoints = AtRevision<Batch<Endpoint>>;
+pub type Endpoints = AtRevision<SmallList<Endpoint>>;
 
 impl<T: IntoIterator<Item = LocatedConnection>> AtRevision<T> {
     /// The same connections for a push.
@@ -183,7 +183,7 @@ pub trait View: Send + Sync + 'static {
 
     /// Connections of all these receivers at one revision, from memory. `None` if one of them is
     /// not there, or if they have more than [`ENDPOINTS_AT_ONCE`] connections.
-    fn endpoints(&self, _whom: &mut dyn Iterator<Item = Who>) -> Option<Batch<Endpoints>> {
+    fn endpoints(&self, _whom: &mut dyn Iterator<Item = Who>) -> Option<SmallList<Endpoints>> {
         None
     }
 

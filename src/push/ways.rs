@@ -7,7 +7,7 @@ use smallvec::smallvec;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Session};
 use switchboard_wire::delivery::{
-    Batch, Delivery, DeliveryFailure, DeliveryResult, Message, Recipients,
+    Delivery, DeliveryFailure, DeliveryResult, Message, Recipients, SmallList,
 };
 use switchboard_wire::trace::Trace;
 
@@ -15,7 +15,7 @@ use crate::deliver_url::{Failure, Posts};
 use crate::early_results::OnEarlyResults;
 use crate::hops;
 use crate::links::{Destination, GatewayPeer, timeout_of};
-use crate::order::Place;
+use crate::order::LinePlace;
 use crate::router::{BatchContext, GatewayBatch, Local, Router};
 use crate::view::View;
 
@@ -29,7 +29,7 @@ pub(super) struct Dispatch<'a> {
     /// End of all waits that the timeouts of the messages do not limit.
     pub(super) deadline: Deadline,
     /// Place in the line of a sequence.
-    pub(super) place: Option<&'a Place>,
+    pub(super) place: Option<&'a LinePlace>,
     pub(super) on_early: OnEarlyResults<'a>,
 }
 
@@ -43,12 +43,15 @@ impl Dispatch<'_> {
 }
 
 /// The same failure for each delivery.
-pub(super) fn all_fail(deliveries: &[Delivery], failure: DeliveryFailure) -> Batch<DeliveryResult> {
+pub(super) fn all_fail(
+    deliveries: &[Delivery],
+    failure: DeliveryFailure,
+) -> SmallList<DeliveryResult> {
     smallvec![failure.into(); deliveries.len()]
 }
 
 /// Delivery without a receiver. Its answer shows that the earlier deliveries on its way are read.
-pub(super) fn probe(nobody: Batch<ConnectionId>, place: Option<&Place>) -> [Delivery; 1] {
+pub(super) fn probe(nobody: SmallList<ConnectionId>, place: Option<&LinePlace>) -> [Delivery; 1] {
     let message = Message {
         id: "m-probe".into(),
         timeout_ms: PROBE_TIMEOUT_MS,
@@ -76,14 +79,11 @@ impl<V: View, L: Local> Router<V, L> {
         }
     }
 
-    /// Whether the way to a session is known to bring early results.
+    /// Whether the way to a session brings early results.
     pub(super) fn has_early_results(&self, epoch: Epoch, session: &Session) -> bool {
-        if self.local.epoch() == Some(epoch) || self.local_stream(epoch, session).is_some() {
-            return true;
-        }
-
-        let peer = GatewayPeer::of(session).or_else(|| GatewayPeer::carrier_of(session));
-        peer.is_some_and(|peer| self.links.has_early_results(&peer))
+        self.local.epoch() == Some(epoch)
+            || session.addresses.peer.is_some()
+            || session.attachment.is_some()
     }
 
     /// Sends a gateway its part, and waits for all results.
@@ -111,7 +111,7 @@ impl<V: View, L: Local> Router<V, L> {
         session: &Session,
         deliveries: &[Delivery],
         dispatch: &Dispatch<'_>,
-    ) -> Batch<DeliveryResult> {
+    ) -> SmallList<DeliveryResult> {
         if self.local.epoch() == Some(epoch) {
             let results = self.send_to_sockets(deliveries, dispatch).await;
             hops::handled(dispatch.trace, None, deliveries, &results);
@@ -136,7 +136,7 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         deliveries: &[Delivery],
         dispatch: &Dispatch<'_>,
-    ) -> Batch<DeliveryResult> {
+    ) -> SmallList<DeliveryResult> {
         if let Some(place) = dispatch.place {
             place.wait().await;
             place.pace_local(deliveries).await;
@@ -159,7 +159,7 @@ impl<V: View, L: Local> Router<V, L> {
         gateway: &GatewayPeer,
         deliveries: &[Delivery],
         dispatch: &Dispatch<'_>,
-    ) -> Batch<DeliveryResult> {
+    ) -> SmallList<DeliveryResult> {
         let to = Destination::gateway(gateway);
         let Some(place) = dispatch.place else {
             return self
@@ -174,26 +174,23 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         to: Destination<'_>,
         deliveries: &[Delivery],
-        place: &Place,
+        place: &LinePlace,
         dispatch: &Dispatch<'_>,
-    ) -> Batch<DeliveryResult> {
+    ) -> SmallList<DeliveryResult> {
         let links = &self.links;
         let trace = dispatch.trace;
         place.wait().await;
 
-        let Some(keeps_order) = links.keeps_order(to.gateway, trace).await else {
+        if links
+            .open(to.gateway, trace.map(Arc::as_ref))
+            .await
+            .is_none()
+        {
             return all_fail(deliveries, DeliveryFailure::NotSent);
-        };
-        if !keeps_order {
-            let send = |all: Vec<Delivery>| async move {
-                links.deliver(to, &all, trace, || (), None).await
-            };
-            let results = Box::pin(place.send_in_request(deliveries, send)).await;
-            return results.unwrap_or_else(|| all_fail(deliveries, DeliveryFailure::NoAnswer));
         }
 
         let ask = || async move {
-            let probe = probe(Batch::new(), Some(place));
+            let probe = probe(SmallList::new(), Some(place));
             links.deliver(to, &probe, None, || (), None).await
         };
         place.make_room(ask).await;
@@ -211,7 +208,7 @@ impl<V: View, L: Local> Router<V, L> {
         url: &str,
         deliveries: &[Delivery],
         dispatch: &Dispatch<'_>,
-    ) -> Batch<DeliveryResult> {
+    ) -> SmallList<DeliveryResult> {
         let posts = &Posts {
             http: &self.http,
             notices: &self.notices,

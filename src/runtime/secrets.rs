@@ -5,8 +5,8 @@
 //! are accepted. No key is used for two purposes: each purpose has keys of its own, derived with
 //! HKDF-SHA-256.
 //!
-//! The release `15d2877` took comments for secrets. So their keys still decrypt, and for a limited
-//! time identify processes of that release.
+//! Stored texts of release 0.2.0 may be encrypted with a comment, which that release took for a
+//! secret. So the key of a comment decrypts, but it encrypts nothing and authenticates nobody.
 
 use std::fmt;
 use std::fs::OpenOptions;
@@ -14,12 +14,10 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ring::{aead, hkdf};
-use tokio::time::Instant;
 
 use crate::lock::Lock;
 use crate::random;
@@ -31,10 +29,6 @@ pub const SECRET_CHARS_MIN: usize = 32;
 
 /// Maximum secrets at once.
 const SECRETS_MAX: usize = 16;
-
-/// Time after the start of a process in which it trusts the key of a leading comment: enough for a
-/// rolling upgrade.
-const COMMENT_TRUSTED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// Start of a sealed text.
 const SEALED_PREFIX: &str = "swsealed1:";
@@ -86,7 +80,6 @@ pub enum SecretsError {
 pub struct ClusterSecrets {
     files: Vec<PathBuf>,
     lines: Lock<Arc<SecretLines>>,
-    started: Instant,
 }
 
 /// Content of the files.
@@ -95,8 +88,6 @@ struct SecretLines {
     secrets: Vec<String>,
     /// Comments that are as long as a secret.
     comments: Vec<String>,
-    /// Whether the first of these comments stands above all secrets.
-    has_leading_comment: bool,
 }
 
 impl fmt::Debug for ClusterSecrets {
@@ -117,7 +108,6 @@ impl ClusterSecrets {
         Ok(Self {
             files: files.to_vec(),
             lines: Lock::new(read(files)?),
-            started: Instant::now(),
         })
     }
 
@@ -148,24 +138,6 @@ impl ClusterSecrets {
     pub fn checksum(&self) -> u16 {
         let key = derive(&self.lines().secrets.join("\n"), "checksum for metrics");
         u16::from_be_bytes([key[0], key[1]])
-    }
-
-    /// Key that processes of `15d2877` have in use if a comment stands above the secrets, while
-    /// this process trusts it.
-    pub fn key_of_comment(&self, purpose: &str) -> Option<DerivedKey> {
-        let lines = self.lines();
-        let is_trusted = lines.has_leading_comment && self.started.elapsed() < COMMENT_TRUSTED_FOR;
-        is_trusted.then(|| derive(&lines.comments[0], purpose))
-    }
-
-    /// Advice to the operator, if a comment stands above the secrets.
-    pub fn warning(&self) -> Option<&'static str> {
-        self.lines().has_leading_comment.then_some(
-            "a comment stands above the cluster secret, and the release 15d2877 took it for the secret. So that such a \
-             cluster can upgrade, this process trusts certificates made from the comment for 24 hours after its start. \
-             When all processes run this release, move the comment below the secret. If that release has run with \
-             this file, replace the secrets of apps and webhooks, too: its backups are encrypted with the comment",
-        )
     }
 
     fn lines(&self) -> Arc<SecretLines> {
@@ -273,7 +245,6 @@ fn read(files: &[PathBuf]) -> Result<Arc<SecretLines>, SecretsError> {
                 lines.secrets.push(checked(path, index + 1, line)?);
             } else if line.chars().count() >= SECRET_CHARS_MIN && lines.comments.len() < SECRETS_MAX
             {
-                lines.has_leading_comment |= lines.secrets.is_empty();
                 lines.comments.push(line.to_owned());
             }
         }
@@ -375,8 +346,8 @@ mod tests {
         assert_eq!(here.keys("peers").len(), 1, "the former secret stays");
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_comment_is_no_secret_and_still_opens_what_was_sealed_with_it() {
+    #[test]
+    fn a_comment_is_no_secret_and_still_opens_what_was_sealed_with_it() {
         let lines = Lock::new(Arc::new(SecretLines {
             secrets: vec![COMMENT.to_owned()],
             ..SecretLines::default()
@@ -384,7 +355,6 @@ mod tests {
         let released = ClusterSecrets {
             files: Vec::new(),
             lines,
-            started: Instant::now(),
         };
         let above = secrets(&file(&format!("{COMMENT}\n{FIRST}")));
         let below = secrets(&file(&format!("# short\n{FIRST}\n{COMMENT}")));
@@ -399,17 +369,6 @@ mod tests {
                 })
             );
         }
-        assert_eq!(
-            above.key_of_comment("peers"),
-            Some(released.keys("peers")[0])
-        );
-        assert!(
-            above.warning().is_some()
-                && below.warning().is_none()
-                && below.key_of_comment("peers").is_none()
-        );
-        tokio::time::advance(COMMENT_TRUSTED_FOR).await;
-        assert_eq!(above.key_of_comment("peers"), None);
     }
 
     #[test]

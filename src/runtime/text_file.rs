@@ -1,8 +1,9 @@
 //! Text files that operators write: settings, secrets, keys and certificates.
 //!
-//! Editors and shells of some systems write UTF-16, or a byte-order mark before UTF-8. Both are
-//! read as the same text.
+//! Text is UTF-8, unless a byte-order mark names UTF-16, as editors and shells of some systems
+//! write it. The mark is no part of the text.
 
+use std::borrow::Cow;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -10,6 +11,11 @@ use crate::threads;
 
 /// Maximum size of a text file in bytes, four times the certificates of all public authorities.
 const BYTES_MAX: u64 = 1 << 20;
+
+/// Error: bytes are no text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("no text in UTF-8, or in UTF-16 with a byte-order mark")]
+pub struct NoText;
 
 /// Reason why a file gives no text.
 #[derive(Debug, thiserror::Error)]
@@ -28,8 +34,8 @@ pub enum TextFileError {
         /// The file.
         path: PathBuf,
     },
-    /// The bytes are neither UTF-8 nor UTF-16.
-    #[error("{} is no text in UTF-8 or UTF-16; is it the right file?", path.display())]
+    /// The bytes are no text.
+    #[error("{} is {NoText}; is it the right file?", path.display())]
     Encoding {
         /// The file.
         path: PathBuf,
@@ -41,9 +47,11 @@ pub enum TextFileError {
 /// # Errors
 /// When the file can't be read, is too large, or holds no text. The error names the file.
 pub fn read_text(path: &Path) -> Result<String, TextFileError> {
-    decode_text(&read_bytes(path)?).ok_or_else(|| TextFileError::Encoding {
+    let bytes = read_bytes(path)?;
+    let text = decode_document(&bytes).map_err(|NoText| TextFileError::Encoding {
         path: path.to_owned(),
-    })
+    })?;
+    Ok(text.into_owned())
 }
 
 /// Like [`read_text`], without blocking the caller's thread.
@@ -82,36 +90,29 @@ pub fn read_bytes(path: &Path) -> Result<Vec<u8>, TextFileError> {
     }
 }
 
-/// Decodes UTF-8 or UTF-16, with or without a byte-order mark.
-pub fn decode_text(bytes: &[u8]) -> Option<String> {
-    if let Some(text) = decode_marked(bytes) {
-        return Some(text);
-    }
-
-    match bytes {
-        // Text contains no zero characters, and the files read here begin with ASCII.
-        [first, 0, ..] if *first != 0 => utf16(bytes, u16::from_le_bytes),
-        [0, second, ..] if *second != 0 => utf16(bytes, u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
-    }
+/// Decodes UTF-8, or the encoding that a byte-order mark names, and removes the mark.
+///
+/// # Errors
+/// If the bytes are invalid in that encoding.
+pub fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, NoText> {
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    if is_malformed { Err(NoText) } else { Ok(text) }
 }
 
-/// Decodes text that begins with a byte-order mark; `None` without one.
-pub fn decode_marked(bytes: &[u8]) -> Option<String> {
-    match bytes {
-        [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).ok(),
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => None,
+/// Like [`decode_text`], for settings, secrets and keys. These never begin with a zero character.
+///
+/// # Errors
+/// Also for UTF-16 without a mark, which would pass as UTF-8 and give another secret.
+pub fn decode_document(bytes: &[u8]) -> Result<Cow<'_, str>, NoText> {
+    if begins_with_zero(bytes) {
+        return Err(NoText);
     }
+    decode_text(bytes)
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (units, []) = bytes.as_chunks::<2>() else {
-        return None;
-    };
-    let units: Vec<u16> = units.iter().map(|bytes| unit(*bytes)).collect();
-    String::from_utf16(&units).ok()
+/// Whether one of the first two bytes is zero, as in UTF-16 without a byte-order mark.
+pub(crate) fn begins_with_zero(bytes: &[u8]) -> bool {
+    matches!(bytes, [0, _, ..] | [_, 0, ..])
 }
 
 #[cfg(test)]
@@ -130,10 +131,8 @@ mod tests {
             [b"\xef\xbb\xbf", text.as_bytes()].concat(),
             [b"\xff\xfe", &little[..]].concat(),
             [b"\xfe\xff", &big[..]].concat(),
-            little,
-            big,
         ] {
-            assert_eq!(decode_text(&bytes).as_deref(), Some(text), "{bytes:?}");
+            assert_eq!(decode_document(&bytes).as_deref(), Ok(text), "{bytes:?}");
         }
         for no_text in [
             &b"\xff\xfe\0"[..],
@@ -141,9 +140,9 @@ mod tests {
             b"\xef\xbb\xbf\xff",
             b"\xff\xfe\0\xd8",
         ] {
-            assert_eq!(decode_text(no_text), None, "{no_text:?}");
+            assert_eq!(decode_text(no_text), Err(NoText), "{no_text:?}");
         }
-        assert_eq!(decode_text(b"").as_deref(), Some(""));
+        assert_eq!(decode_text(b"").as_deref(), Ok(""));
     }
 
     #[tokio::test]
@@ -153,6 +152,8 @@ mod tests {
         for (bytes, why) in [
             (vec![b'x'; (1 << 20) + 1], "more than 1048576 bytes"),
             (vec![0x80], "no text"),
+            (b"i\0d\0".to_vec(), "UTF-16 with a byte-order mark"),
+            (b"\0i\0d".to_vec(), "UTF-16 with a byte-order mark"),
         ] {
             std::fs::write(file.path(), bytes).unwrap();
             let refused = load_text(file.path()).await.unwrap_err().to_string();

@@ -8,7 +8,7 @@ use metrics::gauge;
 use switchboard_push::storage::store::state_of;
 use switchboard_push::view::View;
 use switchboard_runtime::{clock, random};
-use switchboard_wire::bodies::StoreState;
+use switchboard_wire::http::StoreState;
 use switchboard_wire::stored::{StoreError, Usage};
 use tokio::time::sleep;
 

@@ -8,7 +8,7 @@ use switchboard_peer::Directory;
 use switchboard_push::storage::store::{MessageStore, Pause};
 use switchboard_push::view::View;
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::MessageStoreCompacted;
+use switchboard_wire::http::MessageStoreCompacted;
 use switchboard_wire::peer::Purpose;
 use switchboard_wire::store_backup::{Export, ExportPage, Import, ImportCounts};
 use switchboard_wire::store_copy::{CopyRequest, CopyState, PlannedStop};
@@ -127,7 +127,7 @@ impl SelectedStore {
     /// Sends a request about a copy to the node with the embedded store.
     ///
     /// # Errors
-    /// If that node does not answer, pauses, or runs an earlier release.
+    /// If that node does not answer, or pauses.
     pub async fn copy(&self, request: CopyRequest) -> Result<CopyState, StoreError> {
         self.generation()?;
 

@@ -9,9 +9,9 @@ use switchboard_directory::{AttachmentId, ConnectionId, Revision, Serial};
 use super::call::{Call, CallOutcome};
 use super::delivery::CachedEvent;
 use super::detached::{DetachedAnswer, DetachedAsk};
-use super::legacy::forms;
+use super::frames::STOP_NOTICE;
 use super::open_batch::{BatchProgress, Continuation};
-use super::recovery::{ClientState, Missed, ResumeOffer, TopicDecisions};
+use super::recovery::{ClientState, Missed, ResumeOffer};
 use super::tagged::is_default;
 
 /// Proof that a client received the resume token of a connection.
@@ -105,25 +105,17 @@ pub enum GatewayAsk {
         /// Ids of the late broadcasts.
         messages: Vec<Arc<str>>,
     },
-    /// Form of `LastEvent` in the versions 7 to 13.
-    Cache {
-        /// Topic of the channel.
-        topic: Arc<str>,
-        /// New event.
-        store: Option<forms::CachedEvent>,
-    },
-    /// Pings the client of a connection. Since version 9.
+    /// Pings the client of a connection.
     Probe(ConnectionId),
-    /// Reads the results of the pushes that the gateway took. Since version 10.
+    /// Reads the results of the pushes that the gateway took.
     PushStats,
-    /// Counts the subscribers of each topic among these connections. Answered with `Most`. Since
-    /// version 10.
+    /// Counts the subscribers of each topic among these connections. Answered with `Most`.
     TopicsOf(Vec<ConnectionId>),
-    /// Passes on frames that a client with an event stream has posted. Since version 13.
+    /// Passes on frames that a client with an event stream has posted.
     Post(ClientPost),
     /// Query about the detached clients of the gateway.
     Detached(DetachedAsk),
-    /// Reads why pushes that the gateway took were unavailable. Since version 14.
+    /// Reads why pushes that the gateway took were unavailable.
     PushOutages,
     /// Reads or replaces the last event of a cache channel.
     LastEvent {
@@ -140,36 +132,14 @@ pub enum GatewayAsk {
     Carried(AttachmentId, Box<GatewayAsk>),
     /// Only in `Carried`: tells the process of missed pushes. Answered with `Noted`.
     Missed(MissedPushes),
-    /// Lists the session streams of the gateway. Since version 15.
+    /// Lists the session streams of the gateway.
     Streams,
-    /// Adds pushes to an open batch of the gateway. Since version 16.
+    /// Adds pushes to an open batch of the gateway.
     ContinueBatch(Continuation),
-    /// Reads the version and the state of the gateway. Since version 16.
+    /// Reads the version and the state of the gateway.
     Report,
-    /// Reads the code with which a former connection was closed. Since version 16.
+    /// Reads the code with which a former connection was closed.
     CloseCode(Serial),
-}
-
-impl GatewayAsk {
-    /// First version of the protocol with this query; 0 if all versions have it.
-    #[must_use]
-    pub fn since(&self) -> u8 {
-        match self {
-            Self::Cache { .. } | Self::LastEvent { .. } => super::versions::APPS,
-            Self::Probe(_) => super::versions::PROBES,
-            Self::PushStats | Self::TopicsOf(_) => super::versions::REPORTS,
-            Self::Post(_) => super::versions::STORED_MESSAGES,
-            Self::Detached(DetachedAsk::Ended(_)) => super::versions::EXPLICIT_ENDS,
-            Self::Detached(_) => super::versions::DETACHED_CLIENTS,
-            Self::PushOutages => super::versions::STORE_USAGE,
-            Self::Call(_) | Self::CancelCall(_) => super::versions::CALLS,
-            Self::Carried(..) | Self::Missed(_) => super::versions::SESSION_STREAMS,
-            Self::Streams => super::versions::STREAM_REPORTS,
-            Self::ContinueBatch(_) => super::versions::OPEN_BATCHES,
-            Self::Report | Self::CloseCode(_) => super::versions::PROCESS_REPORTS,
-            _ => 0,
-        }
-    }
 }
 
 /// Clients of a custom gateway that may have missed pushes.
@@ -249,6 +219,14 @@ pub struct GatewayResponse {
     pub answer: GatewayAnswer,
 }
 
+impl GatewayResponse {
+    /// Last frame of a gateway that stops.
+    pub const STOP_NOTICE: Self = Self {
+        id: STOP_NOTICE,
+        answer: GatewayAnswer::Noted,
+    };
+}
+
 /// Contents of a gateway's answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GatewayAnswer {
@@ -265,32 +243,12 @@ pub enum GatewayAnswer {
     },
     /// To `Subscribe`: one result for each connection, in order.
     Subscribed(Vec<Subscribed>),
-    /// Form of `Subscribers` before version 14.
-    Presence {
-        /// Version of the list. A new version means that the list may have changed.
-        version: u64,
-        /// Number of subscribers.
-        count: u64,
-        /// All subscribers, or an empty list if there are more than [`PRESENCE_MEMBERS_MAX`].
-        /// `None`: the caller has the current list.
-        members: Option<Vec<Member>>,
-    },
-    /// Form of `Offer` before version 10.
-    Resumable(Option<Vec<Arc<str>>>),
-    /// Form of `HandOver` before version 10.
-    Resumed(forms::Missed),
     /// To `LateBroadcasts` and `CancelCall`: the request was handled.
     Noted,
-    /// Form of `LastEvent` before version 14.
-    Cached(Option<forms::CachedEvent>),
     /// To `Probe`: whether the client has responded.
     Probed(bool),
     /// To `PushStats`.
     PushStats(super::http::PushStats),
-    /// Form of `Offer` in the versions 10 to 13.
-    ResumableWith(Vec<Arc<str>>, TopicDecisions),
-    /// Form of `HandOver` in the versions 10 to 13.
-    ResumedWith(forms::Missed, forms::ClientState),
     /// To `Post`.
     Posted(PostOutcome),
     /// To `Detached`.

@@ -72,7 +72,7 @@ pub enum Obstacle {
     Unreachable,
     /// The client takes no calls.
     UnsupportedClient,
-    /// The gateway knows no calls.
+    /// The custom gateway answers no calls.
     UnsupportedGateway,
     /// The connection or its gateway has the maximum number of open calls.
     Busy,

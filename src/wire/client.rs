@@ -9,9 +9,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use switchboard_directory::scope;
 
+pub(crate) use self::push::tagged_tails;
 pub use self::push::{DROPPED_EVENT, PushHead, PushTail, call_frame, push_frame};
-pub(crate) use self::push::{TailFields, tagged_tails};
 pub use super::raw_value::RawValueEq;
+use super::session_stream::present;
 
 /// WebSocket subprotocol, used also for clients that request none.
 pub const SUBPROTOCOL: &str = "switchboard.v1";
@@ -63,6 +64,15 @@ pub enum ServerFrame {
         heartbeat_ms: u64,
         /// As in `hello`.
         timeout_ms: u64,
+        /// Whether a push for the client will not arrive.
+        missed: bool,
+        /// Limit of the client's frames.
+        frames_per_s: u32,
+        /// Time for which a page that closes with 4210 stays a member, in ms.
+        reload_ms: u64,
+        /// Limit of an answer, in bytes. Present if the client gets calls.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        answer_bytes_max: Option<usize>,
     },
     /// The gateway opened a new session: the socket stays, and the connection gets a new id.
     Rebound {
@@ -170,7 +180,8 @@ pub struct PresenceMember {
     pub meta: Option<Arc<RawValueEq>>,
 }
 
-/// Frame from a client. Unknown fields are ignored.
+/// Frame from a client. Unknown fields are ignored. Raw fields are checked by the frame types that
+/// use them, so a wrong one spoils no other frame.
 #[derive(Debug, Deserialize)]
 pub struct ClientFrame<'a> {
     /// Type of the frame.
@@ -212,6 +223,48 @@ pub struct ClientFrame<'a> {
     /// In `connect`: position to resume from.
     #[serde(default)]
     pub resume: Option<ResumeFrom>,
+    /// In `connect`: wanted interval of pings, in ms.
+    #[serde(borrow, default)]
+    pub heartbeat_ms: Option<&'a RawValue>,
+    /// In `connect`: whether the client wants the frames `subscribed` and `unsubscribed`.
+    #[serde(borrow, default)]
+    pub topic_events: Option<&'a RawValue>,
+    /// In `connect`: whether the client answers calls.
+    #[serde(borrow, default)]
+    pub calls: Option<&'a RawValue>,
+    /// In `connect`: whether the connection follows all of its streams.
+    #[serde(borrow, default)]
+    pub recover: Option<&'a RawValue>,
+    /// In `connect` and `subscribe`: whether the client has had these streams before.
+    #[serde(borrow, default)]
+    pub returning: Option<&'a RawValue>,
+    /// In `connect`: position in the inbox.
+    #[serde(borrow, default)]
+    pub inbox_since: Option<&'a RawValue>,
+    /// In `connect`: number of earlier messages of the inbox.
+    #[serde(borrow, default)]
+    pub inbox_last: Option<&'a RawValue>,
+    /// In `connect` and `subscribe`: positions in topics. Also `null` asks for their streams.
+    #[serde(borrow, default, deserialize_with = "present")]
+    pub since: Option<&'a RawValue>,
+    /// In `connect` and `subscribe`: number of earlier messages of each topic, or `null`.
+    #[serde(borrow, default, deserialize_with = "present")]
+    pub last: Option<&'a RawValue>,
+    /// In `publish`: topic.
+    #[serde(borrow, default)]
+    pub topic: Option<&'a RawValue>,
+    /// In `publish`: whether the message may be dropped without a notice.
+    #[serde(borrow, default)]
+    pub volatile: Option<&'a RawValue>,
+    /// In `send`: trace context.
+    #[serde(borrow, default)]
+    pub traceparent: Option<&'a RawValue>,
+    /// In `send`: further part of that context.
+    #[serde(borrow, default)]
+    pub tracestate: Option<&'a RawValue>,
+    /// In `ack`: reasons for lacking replies, by `seq`.
+    #[serde(borrow, default)]
+    pub errors: Option<&'a RawValue>,
 }
 
 /// Position of a client before it lost its connection.

@@ -35,8 +35,7 @@ pub enum CloseCode {
     /// The gateway lost its lease for longer than the grace period.
     LeaseLost = 4102,
     /// The user has reached the connection limit of the policy. Some of the connections may be
-    /// dead, so the client reconnects when they are gone. Earlier releases send 4005, after which
-    /// the client stays away.
+    /// dead, so the client reconnects when they are gone.
     ConnectionLimit = 4105,
     /// The client did not answer a ping.
     NoPong = 4108,

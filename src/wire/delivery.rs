@@ -13,18 +13,28 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use switchboard_directory::{AttachmentId, ConnectionId, Revision};
 
+use crate::frames::STOP_NOTICE;
 pub use crate::message_id::MessageId;
 use crate::receipt::{Ack, ReplyError, TargetStatus};
 use crate::session_stream::Publisher;
 use crate::stored::Link;
-use crate::tagged::{is_default, shared};
+use crate::tagged::{FRAME_BYTES_MAX, is_default, shared};
 use crate::trace::Trace;
 
 /// List with one entry for each push or connection. A list of one needs no allocation.
-pub type Batch<T> = SmallVec<[T; 1]>;
+pub type SmallList<T> = SmallVec<[T; 1]>;
 
 /// Maximum receipts of a broadcast, for each gateway and in the answer to the service.
 pub const RESULTS_MAX: usize = 100;
+
+/// Maximum connections of one delivery, so that several deliveries fit into a frame.
+pub const CONNECTIONS_MAX: usize = 50_000;
+
+/// Prefix of the ids of messages with an idempotency key, by which a `deliver_url` knows them.
+pub const KEYED_PREFIX: &str = "m-k-";
+
+/// Most bytes of an answer beside the texts of replies, for each result and for each receipt.
+const RESULT_OVERHEAD: usize = 100;
 
 /// Message, shared by all of its receivers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,7 +74,7 @@ pub struct Message {
     /// Whether the message is dropped, without a notice, for a client that is away or behind.
     #[serde(skip_serializing_if = "is_default")]
     pub is_volatile: bool,
-    /// Kind of sender of an event of the Pusher protocol. Releases up to 0.4.0 name none.
+    /// Kind of sender of an event of the Pusher protocol.
     #[serde(skip_serializing_if = "is_default")]
     pub pusher_origin: Option<PusherOrigin>,
     /// Place among the messages of a sender that relies on their order.
@@ -139,7 +149,7 @@ pub enum Payload {
     Json(Bytes),
     /// Binary data as base64 text, passed on unchanged.
     Base64(Bytes),
-    /// Binary data as it is. Since version 15, and never in a store: see [`Self::as_text`].
+    /// Binary data as it is, and never in a store: see [`Self::as_text`].
     Binary(Bytes),
 }
 
@@ -188,7 +198,7 @@ impl Payload {
         }
     }
 
-    /// The same payload in a form that stores and earlier releases know.
+    /// The same payload in a form that stores know.
     #[must_use]
     pub fn as_text(&self) -> Self {
         match self {
@@ -216,7 +226,7 @@ pub struct DeliveryBatch {
     /// Number of the frame, chosen by the sender, unique on this link.
     pub id: u64,
     /// Messages with their recipients.
-    pub deliveries: Batch<Delivery>,
+    pub deliveries: SmallList<Delivery>,
     /// Trace context of the request.
     #[serde(skip_serializing_if = "is_default")]
     pub trace: Option<Arc<Trace>>,
@@ -263,7 +273,7 @@ pub struct Delivery {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Recipients {
     /// Named connections.
-    Connections(Batch<ConnectionId>),
+    Connections(SmallList<ConnectionId>),
     /// All subscribers of the message's topic, or all clients if it has none.
     Broadcast(Arc<BroadcastFilter>),
     /// Clients that have lost their sockets.
@@ -330,11 +340,50 @@ pub struct BatchResults {
     /// Number of the frame.
     pub id: u64,
     /// One result for each delivery, in order.
-    pub results: Batch<DeliveryResult>,
+    pub results: SmallList<DeliveryResult>,
     /// Results that do not wait for slower ones. A further answer follows, and the last one has all
     /// `results`.
     #[serde(skip_serializing_if = "is_default")]
     pub early: Option<EarlyResults>,
+}
+
+impl BatchResults {
+    /// Creates the last answer to a frame. Replies that exceed a frame, which would end the link,
+    /// become errors.
+    pub fn last(id: u64, mut results: SmallList<DeliveryResult>) -> Self {
+        let entries: usize = results.iter().map(|result| 2 + result.receipts.len()).sum();
+        let mut room = FRAME_BYTES_MAX.saturating_sub(entries * RESULT_OVERHEAD);
+
+        for receipt in results.iter_mut().flat_map(|result| &mut result.receipts) {
+            let Some(Ok(reply)) = &receipt.reply else {
+                continue;
+            };
+            match room.checked_sub(reply.len()) {
+                Some(rest) => room = rest,
+                None => receipt.reply = Some(Err(ReplyError::TooLarge)),
+            }
+        }
+
+        Self {
+            id,
+            results,
+            early: None,
+        }
+    }
+
+    /// Creates an answer that precedes the last one to its frame.
+    pub fn early(id: u64, results: EarlyResults) -> Self {
+        Self {
+            id,
+            results: SmallList::new(),
+            early: Some(results),
+        }
+    }
+
+    /// Creates the last frame of a gateway that stops.
+    pub fn stop_notice() -> Self {
+        Self::last(STOP_NOTICE, SmallList::new())
+    }
 }
 
 /// Results of some deliveries of a frame, each with the index of its delivery.
@@ -346,7 +395,7 @@ pub type EarlyResults = Vec<(usize, DeliveryResult)>;
 pub struct DeliveryResult {
     /// One receipt for each of [`Delivery::connections`]. A broadcast has at most [`RESULTS_MAX`],
     /// failures first.
-    pub receipts: Batch<Receipt>,
+    pub receipts: SmallList<Receipt>,
     /// Totals of a broadcast.
     #[serde(skip_serializing_if = "is_default")]
     pub totals: Option<Box<BroadcastTotals>>,
@@ -366,10 +415,8 @@ pub enum DeliveryFailure {
     /// The gateway can't be reached. Nothing was written.
     NotSent,
     /// A session stream, or the link to its carrier, has broken. The process may have the message.
-    /// Senders of 0.4.0 read this as `NoAnswer`.
     StreamLost,
-    /// The message is in a session stream, and needs a notice only if that stream is lost. Senders
-    /// of 0.4.0 read this as `NoAnswer`.
+    /// The message is in a session stream, and needs a notice only if that stream is lost.
     StreamLate,
     /// The gateway may have written the message.
     #[serde(other)]

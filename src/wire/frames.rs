@@ -4,116 +4,114 @@
 //! |---|---|---|
 //! | start of every link | [`Hello`] | [`HelloAnswer`] |
 //! | control, leases | [`RequestFrame`](super::request::RequestFrame) | [`Reply`] |
-//! | watch | [`WatchRequest`], before version 11 [`Stamp`] | [`WatchMessage`] |
-//! | the same since version 16 | `watch_frames::WatcherFrame` | `watch_frames::NodeFrame` |
+//! | watch | [`WatcherFrame`] | [`WatchMessage`] |
 //! | segment of changes | [`SegmentRequest`] | [`SegmentAnswer`] |
-//! | link | [`LinkRequest`] | [`LinkAnswer`] |
-//! | queries | [`QueryRequest`] | [`QueryAnswer`] |
+//! | deliveries | [`DeliveryBatch`] | [`BatchResults`] |
+//! | queries | [`GatewayRequest`] | [`GatewayResponse`] |
 //! | store | [`StoreRequest`] | [`StoreResponse`] |
 
 use postcard::{Result, take_from_bytes, to_extend};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use switchboard_runtime::net::framed::Frame;
 
-pub use super::legacy::forms::DeliverFrame;
-#[doc(hidden)]
-pub use super::legacy::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
+use super::delivery::{BatchResults, DeliveryBatch};
+use super::pages::{PackedPage, PageRequest};
 use super::peer::{
-    Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, LEADER_FRAME, Leader,
-    Response, Stamp, Term, WatchFrame,
+    GatewayRequest, GatewayResponse, Hello, HelloAnswer, Leader, Response, Term, WatchFrame,
 };
 use super::segments::{SegmentAnswer, SegmentRequest};
 use super::store_link::{StoreRequest, StoreResponse};
+use super::tagged;
 use super::watch::{
-    ANSWER_FRAME, APPS_FRAME, AppChanges, KEYS_FRAME, KeyChanges, MEMBER_RULES_FRAME,
-    MemberRuleChanges, REVOCATIONS_FRAME, RULES_FRAME, Revocations, RuleChanges, WatchAnswer,
-    WatchRequest,
+    AppChanges, KeyChanges, LastSeenAnswer, LastSeenRequest, MemberRuleChanges, Revocations,
+    RuleChanges, WatchAnswer, WatchRequest,
 };
 
 /// Id of the last answer of a process that stops as planned. The process has answered all requests
-/// of the link that it has carried out. From the store since version 14, from gateways since 16.
+/// of the link that it has carried out.
 pub const STOP_NOTICE: u64 = 0;
 
-/// Implements [`Frame`] for types whose frames are their plain postcard form.
-macro_rules! plain_frames {
-    ($($stream:literal: $($frame:ty),+;)+) => {$($(
+/// Content of a variant that only holds its number, because postcard numbers variants by their
+/// position. No value has this type, so such a frame is neither written nor read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reserved {}
+
+/// Implements [`Frame`] for types that have the same pair of functions to write and to read them.
+macro_rules! frames {
+    ($append:path, $take:path; $($stream:literal: $($frame:ty),+;)+) => {$($(
         impl Frame for $frame {
             const STREAM: &'static str = $stream;
 
             fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
-                to_extend(self, bytes)
+                $append(self, bytes)
             }
 
             fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
-                take_from_bytes(bytes)
+                $take(bytes)
             }
         }
     )+)+};
 }
 
-plain_frames! {
+frames! {
+    to_extend, take_from_bytes;
     "hello": Hello, HelloAnswer;
-    "watch": Stamp, WatchRequest, SegmentRequest, SegmentAnswer;
-    "link": Deliver, Delivered;
-    "queries": GatewayRequest, GatewayResponse;
+    "control": Reply;
+    "watch": SegmentRequest, SegmentAnswer;
     "store": StoreRequest, StoreResponse;
 }
 
-/// Reads the contents of an enum's variant.
-fn take_as<T: DeserializeOwned, E>(variant: fn(T) -> E, bytes: &[u8]) -> Result<(E, &[u8])> {
-    take_from_bytes(bytes).map(|(contents, rest)| (variant(contents), rest))
+frames! {
+    tagged::append, tagged::take;
+    "link": DeliveryBatch, BatchResults;
+    "queries": GatewayRequest, GatewayResponse;
 }
 
 /// Answer of a directory node.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Reply {
     /// The answer itself.
     pub response: Response,
-    /// Term of the node. `None` for releases that do not send it.
-    pub term: Option<Term>,
+    /// Term of the node.
+    pub term: Term,
 }
 
-impl Frame for Reply {
-    const STREAM: &'static str = "control";
-
-    fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
-        let bytes = to_extend(&self.response, bytes)?;
-        match &self.term {
-            Some(term) => to_extend(term, bytes),
-            None => Ok(bytes),
-        }
-    }
-
-    fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
-        let (response, rest) = take_from_bytes(bytes)?;
-        let (term, rest) = if rest.is_empty() {
-            (None, rest)
-        } else {
-            take_as(Some, rest)?
-        };
-        Ok((Self { response, term }, rest))
-    }
-}
+// First bytes of the frames of a watch. No variant of `WatchFrame` or `WatchRequest` has such a
+// number, so those two need no marker.
+const LEADER: u8 = 127;
+const REVOCATIONS: u8 = 126;
+const KEYS: u8 = 125;
+const APPS: u8 = 124;
+const ANSWER: u8 = 123;
+const RULES: u8 = 122;
+const MEMBER_RULES: u8 = 121;
+const PAGE: u8 = 120;
+const LAST_SEEN: u8 = 119;
 
 /// Frame from a node to a watcher.
 #[derive(Debug, Clone, PartialEq)]
 pub enum WatchMessage {
     /// Snapshot, change or progress of the directory.
     Directory(WatchFrame),
-    /// Elected leader. Since version 4.
+    /// Elected leader.
     Leader(Leader),
-    /// Revoked tokens. Since version 5.
+    /// Revoked tokens.
     Revocations(Revocations),
-    /// Keys of services. Since version 6.
+    /// Keys of services.
     Keys(KeyChanges),
-    /// Apps. Since version 7.
+    /// Apps.
     Apps(AppChanges),
-    /// Answer to a request of the watcher. Since version 11.
+    /// Answer to a request of the watcher.
     Answer(WatchAnswer),
-    /// Message rules and their store. Since version 13.
+    /// Message rules and their store.
     Rules(RuleChanges),
-    /// Member rules. Since version 15.
+    /// Member rules.
     MemberRules(MemberRuleChanges),
+    /// Page of a load.
+    Page(PackedPage),
+    /// Answer to a stamp with users.
+    LastSeen(LastSeenAnswer),
 }
 
 impl From<WatchFrame> for WatchMessage {
@@ -128,51 +126,72 @@ impl Frame for WatchMessage {
     fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
         match self {
             Self::Directory(frame) => to_extend(frame, bytes),
-            Self::Leader(leader) => to_extend(&(LEADER_FRAME, leader), bytes),
-            Self::Revocations(revocations) => to_extend(&(REVOCATIONS_FRAME, revocations), bytes),
-            Self::Keys(changes) => to_extend(&(KEYS_FRAME, changes), bytes),
-            Self::Apps(changes) => to_extend(&(APPS_FRAME, changes), bytes),
-            Self::Answer(answer) => to_extend(&(ANSWER_FRAME, answer), bytes),
-            Self::Rules(changes) => to_extend(&(RULES_FRAME, changes), bytes),
-            Self::MemberRules(changes) => to_extend(&(MEMBER_RULES_FRAME, changes), bytes),
+            Self::Leader(leader) => to_extend(&(LEADER, leader), bytes),
+            Self::Revocations(revocations) => to_extend(&(REVOCATIONS, revocations), bytes),
+            Self::Keys(changes) => to_extend(&(KEYS, changes), bytes),
+            Self::Apps(changes) => to_extend(&(APPS, changes), bytes),
+            Self::Answer(answer) => to_extend(&(ANSWER, answer), bytes),
+            Self::Rules(changes) => to_extend(&(RULES, changes), bytes),
+            Self::MemberRules(changes) => to_extend(&(MEMBER_RULES, changes), bytes),
+            Self::Page(page) => to_extend(&(PAGE, page), bytes),
+            Self::LastSeen(answer) => to_extend(&(LAST_SEEN, answer), bytes),
         }
     }
 
     fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
         match bytes {
-            [LEADER_FRAME, leader @ ..] => take_as(Self::Leader, leader),
-            [REVOCATIONS_FRAME, revocations @ ..] => take_as(Self::Revocations, revocations),
-            [KEYS_FRAME, changes @ ..] => take_as(Self::Keys, changes),
-            [APPS_FRAME, changes @ ..] => take_as(Self::Apps, changes),
-            [ANSWER_FRAME, answer @ ..] => take_as(Self::Answer, answer),
-            [RULES_FRAME, changes @ ..] => take_as(Self::Rules, changes),
-            [MEMBER_RULES_FRAME, changes @ ..] => take_as(Self::MemberRules, changes),
+            [LEADER, leader @ ..] => take_as(Self::Leader, leader),
+            [REVOCATIONS, revocations @ ..] => take_as(Self::Revocations, revocations),
+            [KEYS, changes @ ..] => take_as(Self::Keys, changes),
+            [APPS, changes @ ..] => take_as(Self::Apps, changes),
+            [ANSWER, answer @ ..] => take_as(Self::Answer, answer),
+            [RULES, changes @ ..] => take_as(Self::Rules, changes),
+            [MEMBER_RULES, changes @ ..] => take_as(Self::MemberRules, changes),
+            [PAGE, page @ ..] => take_as(Self::Page, page),
+            [LAST_SEEN, answer @ ..] => take_as(Self::LastSeen, answer),
             frame => take_as(Self::Directory, frame),
         }
     }
 }
 
-/// Frame from a node whose newest version is below 8. Such a node writes the leader as an `Option`,
-/// although watchers of its own release read a plain [`Leader`].
-#[derive(Debug, Clone, PartialEq)]
-pub struct EarlierWatchMessage(pub WatchMessage);
+/// Frame from a watcher to its node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WatcherFrame {
+    /// Stamp, lookup or change of the filter.
+    Request(WatchRequest),
+    /// Request for pages of a load.
+    Page(PageRequest),
+    /// Stamp with users who are offline.
+    LastSeen(LastSeenRequest),
+}
 
-impl Frame for EarlierWatchMessage {
+impl From<WatchRequest> for WatcherFrame {
+    fn from(request: WatchRequest) -> Self {
+        Self::Request(request)
+    }
+}
+
+impl Frame for WatcherFrame {
     const STREAM: &'static str = WatchMessage::STREAM;
 
     fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
-        match &self.0 {
-            WatchMessage::Leader(leader) => to_extend(&(LEADER_FRAME, Some(leader)), bytes),
-            message => message.append_to(bytes),
+        match self {
+            Self::Request(request) => to_extend(request, bytes),
+            Self::Page(request) => to_extend(&(PAGE, request), bytes),
+            Self::LastSeen(request) => to_extend(&(LAST_SEEN, request), bytes),
         }
     }
 
     fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
-        const SOME: u8 = 1;
-        let (message, rest) = match bytes {
-            [LEADER_FRAME, SOME, leader @ ..] => take_as(WatchMessage::Leader, leader)?,
-            message => WatchMessage::take_from(message)?,
-        };
-        Ok((Self(message), rest))
+        match bytes {
+            [PAGE, request @ ..] => take_as(Self::Page, request),
+            [LAST_SEEN, request @ ..] => take_as(Self::LastSeen, request),
+            request => take_as(Self::Request, request),
+        }
     }
+}
+
+/// Reads the contents of an enum's variant.
+fn take_as<T: DeserializeOwned, E>(variant: fn(T) -> E, bytes: &[u8]) -> Result<(E, &[u8])> {
+    take_from_bytes(bytes).map(|(contents, rest)| (variant(contents), rest))
 }

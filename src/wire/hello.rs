@@ -1,4 +1,4 @@
-//! Start of a link of the internal protocol: caller, purpose and versions.
+//! Start of a link of the internal protocol: caller, purpose and version.
 
 use std::sync::Arc;
 
@@ -11,23 +11,9 @@ use super::peer::WatchFrom;
 /// changes.
 pub const PREAMBLE: [u8; 5] = *b"SWBP\x02";
 
-/// Oldest and newest supported version of everything after the hello.
-pub type Versions = (u8, u8);
-
-/// Versions that this release supports. They include the newest version of every earlier release,
-/// so that processes can be replaced one by one.
-pub const SPEAKS: Versions = (3, 16);
-
-/// First version with these additions: each process sends a heartbeat every half second on each
-/// link, a `Term` follows a `Response`, and watches contain `Leader` frames.
-pub const LIVELY: u8 = 4;
-
-/// Newest version that both sides support, if any.
-#[must_use]
-pub fn common_version(theirs: Versions) -> Option<u8> {
-    let newest = theirs.1.min(SPEAKS.1);
-    (newest >= theirs.0.max(SPEAKS.0)).then_some(newest)
-}
+/// Version of everything after the hello. It grows when a positional frame changes, or when a
+/// tagged one gains a variant.
+pub const VERSION: u8 = 16;
 
 /// Name of a cluster to which its operator gives none.
 pub const DEFAULT_CLUSTER: &str = "switchboard";
@@ -41,19 +27,19 @@ pub struct Hello {
     pub from: String,
     /// Purpose of the link.
     pub purpose: Purpose,
-    /// Versions that the caller supports.
-    pub speaks: Versions,
+    /// Oldest and newest version that the caller speaks.
+    pub speaks: (u8, u8),
 }
 
 impl Hello {
-    /// Creates a hello with the versions of this release.
+    /// Creates a hello with the version of this release.
     #[must_use]
     pub fn new(cluster: impl Into<String>, from: impl Into<String>, purpose: Purpose) -> Self {
         Self {
             cluster: cluster.into(),
             from: from.into(),
             purpose,
-            speaks: SPEAKS,
+            speaks: (VERSION, VERSION),
         }
     }
 }
@@ -61,24 +47,24 @@ impl Hello {
 /// Purpose of a link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Purpose {
-    /// `Request`s to a directory node, each answered with a `Response`.
+    /// `RequestFrame`s to a directory node, each answered with a `Reply`.
     Control,
-    /// Changes of the directory: `WatchFrame`s from the node, `Stamp`s from the watcher.
+    /// Changes of the directory: `WatchMessage`s from the node, `WatcherFrame`s from the watcher.
     Watch(WatchFrom),
-    /// `Deliver`s to a gateway, each answered with a `Delivered`.
+    /// `DeliveryBatch`es to a gateway, each answered with `BatchResults`.
     Link,
-    /// The caller reads the name in the answer. Since version 16, a directory node can then send
-    /// another one a `SegmentRequest`.
+    /// The caller reads the name in the answer. A directory node can then send another one a
+    /// `SegmentRequest`.
     Identify,
     /// Like `Control`, for opening, renewing and ending sessions. A node answers these requests
     /// independent of its other load.
     Leases,
-    /// `GatewayRequest`s to a gateway, each answered with a `GatewayResponse`. Since version 13
-    /// also `StoreRequest`s to a directory node, each answered with a `StoreResponse`.
+    /// `GatewayRequest`s to a gateway, each answered with a `GatewayResponse`, or `StoreRequest`s
+    /// to a directory node, each answered with a `StoreResponse`.
     Ask,
     /// Link to another process of the cluster that the caller can't reach directly. A second
     /// [`HelloAnswer`] confirms that the process was reached. From then on all bytes are passed on
-    /// in both directions. Since version 4.
+    /// in both directions.
     Relay {
         /// Peer address of a directory node, or of a gateway with a session.
         to: String,

@@ -1,4 +1,4 @@
-//! Frames with which a full replica loads the directory, since version 16. The watcher asks for
+//! Frames with which a full replica loads the directory. The watcher asks for
 //! several pages ahead, so a load does not wait a round trip for each.
 
 use std::sync::Arc;

@@ -9,23 +9,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use super::ask::ResumeTarget as Onward;
 pub use super::ask::{
     ClientPost, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, MissedPushes,
     PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX, PostOutcome, Proof, ResumeTarget, Subscribed,
     Subscriber,
 };
 pub use super::delivery::{Payload, RESULTS_MAX};
+use super::frames::Reserved;
 pub use super::hello::{
-    ClusterMark, DEFAULT_CLUSTER, Hello, HelloAnswer, LIVELY, PREAMBLE, Purpose, SPEAKS, Versions,
-    common_version,
+    ClusterMark, DEFAULT_CLUSTER, Hello, HelloAnswer, PREAMBLE, Purpose, VERSION,
 };
-pub use super::legacy::forms::{
-    CachedEvent, ClientState, Deliver, Delivered, Delivery, KEYED_PREFIX, Message, Missed, Pick,
-    Reached, Targets, Whereabouts,
-};
-pub use super::legacy::requests::{Request, RequestBody};
 pub use super::receipt::{Ack, ReplyError, TargetStatus};
 pub use super::recovery::{TopicDecision, TopicDecisions};
 use switchboard_directory::{
@@ -71,15 +64,14 @@ pub enum GroupChange {
         /// Id of the new leader.
         to: u64,
     },
-    /// Like `Remove`, but refused if the messages of the node's store can't go along. Since
-    /// version 15.
+    /// Like `Remove`, but refused if the messages of the node's store can't go along.
     RemoveKeepingStore {
         /// Id of the node.
         id: u64,
     },
 }
 
-/// Answer to the [`Request`] with the same id.
+/// Answer to the [`RequestFrame`](super::request::RequestFrame) with the same id.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Response {
     /// Number of the request.
@@ -88,8 +80,7 @@ pub struct Response {
     pub result: Result<Answer, Failure>,
 }
 
-/// Term of the answering node, as far as it knows. The term follows the [`Response`] in the same
-/// frame; older releases ignore it.
+/// Term of the answering node, as far as it knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Term(pub u64);
 
@@ -162,7 +153,7 @@ pub enum Answer {
     /// To `Leases`: remaining time of each session, in ms.
     Leases(Vec<(Epoch, u64)>),
     /// To `Cluster` and `Members`.
-    Cluster(super::http::Cluster),
+    Cluster(super::raft_group::RaftGroup),
     /// To `Change`: revision since which the change is in effect.
     Changed(Result<Revision, ChangeRefused>),
     /// To `Find`.
@@ -170,15 +161,15 @@ pub enum Answer {
     /// To `LastSeen`: times in ms since 1970, in order. `None` if the time is no longer retained,
     /// or never was.
     LastSeen(Vec<Option<u64>>),
-    /// To `StoreRestart`, and to changes that move the embedded store. Since version 14.
+    /// To `StoreRestart`, and to changes that move the embedded store.
     Store(super::store_copy::StoreAnswer),
-    /// To `Loading` and `LoadingMembers`: ids of nodes, in order. Since version 15.
+    /// To `Loading` and `LoadingMembers`: ids of nodes, in order.
     Loading(Vec<u64>),
-    /// To `ServerEnds`. Since version 15.
+    /// To `ServerEnds`.
     ServerEnds(super::server_ends::ServerEnds),
-    /// To `Memberships`. Since version 15.
+    /// To `Memberships`.
     Memberships(Box<MembershipPage>),
-    /// To `Unreported`: names of gateways, in order. Since version 15.
+    /// To `Unreported`: names of gateways, in order.
     Unreported(Vec<Arc<str>>),
 }
 
@@ -197,8 +188,7 @@ pub struct MembershipPage {
 
 impl MembershipPage {
     /// Entry of `unreported` for processes whose names the directory does not know, as after a
-    /// restore. The released struct has no other place for that.
-    #[doc(hidden)]
+    /// restore. The frame is positional, and has no other place for that.
     pub const UNKNOWN_PROCESSES: &'static str = "";
 }
 
@@ -309,20 +299,13 @@ pub enum Failure {
 /// Starting point of a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WatchFrom {
-    /// Snapshot of the current state, then all changes.
-    Snapshot,
+    /// Reserved number.
+    Reserved0(Reserved),
     /// Changes after this revision, or `Compacted` if they are no longer retained.
     After(Revision),
-    /// Like `Snapshot`, but without connections: for a replica that requests single users.
+    /// Snapshot of the sessions, then all changes. The watcher asks for connections and topics.
     Sessions,
 }
-
-/// Number from the watcher's clock, which the node echoes. Two clocks are never compared.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamp(pub u64);
-
-/// First byte of a frame with a [`Leader`], instead of a [`WatchFrame`], in a watch.
-pub const LEADER_FRAME: u8 = 127;
 
 /// Elected leader. A watch reports it at its start, and after every election.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -336,14 +319,14 @@ pub struct Leader {
 /// Frame of a watch, in order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum WatchFrame {
-    /// Part of the state at the revision in the closing `SnapshotEnd`.
-    SnapshotChunk {
-        /// Live sessions. All of them come before the first connection.
+    /// Start of a snapshot, with the state at the revision in the closing `SnapshotEnd`.
+    SnapshotSessions {
+        /// Live sessions.
         sessions: Vec<(Epoch, Arc<Session>)>,
-        /// Drained gateways. All of them come before the first connection.
+        /// Drained gateways.
         drains: Vec<(Arc<str>, DrainMark)>,
-        /// Live connections, ordered by id over all chunks.
-        connections: Vec<(ConnectionId, Arc<Connection>)>,
+        /// Reserved position, which is always `None`.
+        reserved: Option<Reserved>,
     },
     /// The snapshot is complete.
     SnapshotEnd {
@@ -380,9 +363,8 @@ pub enum WatchFrame {
     },
     /// Peer addresses of all members, at the start and after each change.
     Members(Vec<String>),
-    /// Part of the state, like `SnapshotChunk`: topics with the sessions that have subscribers. It
-    /// comes after the sessions, also in a watch without connections.
-    SnapshotTopics(Vec<(Arc<str>, Vec<Epoch>)>),
-    /// Attachments of the sessions in a snapshot, if there are any. Since version 14.
+    /// Reserved number.
+    Reserved7(Reserved),
+    /// Attachments of the sessions in a snapshot, if there are any.
     SnapshotAttachments(Vec<(Epoch, Arc<Attachment>)>),
 }

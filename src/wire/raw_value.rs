@@ -7,7 +7,14 @@ use serde_json::value::RawValue;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(inline))]
 #[serde(transparent)]
+#[non_exhaustive]
 pub struct RawValueEq(pub Box<RawValue>);
+
+impl From<Box<RawValue>> for RawValueEq {
+    fn from(value: Box<RawValue>) -> Self {
+        Self(value)
+    }
+}
 
 impl Eq for RawValueEq {}
 

@@ -20,6 +20,7 @@ pub enum Ack {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum TargetStatus {
     /// The client acknowledged the message.
     Acked,
@@ -37,8 +38,40 @@ pub enum TargetStatus {
     Timeout,
     /// The client is detached, and gets the message if it resumes in time.
     Queued,
-    /// The client rejected the message by closing the connection over it. Since version 5.
+    /// The client rejected the message by closing the connection over it.
     Refused,
+}
+
+impl TargetStatus {
+    /// All statuses, in the order of their numbers.
+    #[doc(hidden)]
+    pub const ALL: [Self; 9] = [
+        Self::Acked,
+        Self::Written,
+        Self::Gone,
+        Self::Fenced,
+        Self::Slow,
+        Self::Unreachable,
+        Self::Timeout,
+        Self::Queued,
+        Self::Refused,
+    ];
+
+    /// Name of the status in JSON.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Acked => "acked",
+            Self::Written => "written",
+            Self::Gone => "gone",
+            Self::Fenced => "fenced",
+            Self::Slow => "slow",
+            Self::Unreachable => "unreachable",
+            Self::Timeout => "timeout",
+            Self::Queued => "queued",
+            Self::Refused => "refused",
+        }
+    }
 }
 
 /// Reason why the result of an acknowledged message lacks the reply of its client.

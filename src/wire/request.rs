@@ -11,21 +11,17 @@ use switchboard_directory::{
 use switchboard_runtime::net::framed::Frame;
 
 use super::peer::{GroupChange, Who};
-use super::versions::{
-    APPS, KEPT_STORES, KEYS, LOADING_MEMBERS, MEMBER_RULES, REVOKES, SERVER_ENDS, SESSION_STREAMS,
-    STORE_MOVES, STORED_MESSAGES,
-};
 
 /// Variants whose numbers stand on the wire as they are. The others follow [`LATER_REQUEST`], and
 /// count from 0 again.
 const FIRST_VARIANTS: u8 = 17;
 
-/// Marker before the number of a variant that version 5 or a later one has added.
-pub const LATER_REQUEST: u8 = 127;
+/// Marker before the number of each further variant.
+const LATER_REQUEST: u8 = 127;
 
 /// Request to a directory node. Every node answers `Cluster`, `Find`, `LastSeen`, `StoreRestart`,
 /// `Loading`, `ServerEnds`, `Memberships` and `Unreported`; only the leader answers the others. A
-/// new variant goes to the end, and into [`Self::since`].
+/// new variant goes to the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DirectoryRequest {
     /// Opens a session.
@@ -109,51 +105,47 @@ pub enum DirectoryRequest {
         offline_after_ms: u32,
     },
     /// Stores a new key. Answered with `Changed`, and with a conflict if the name or the text is
-    /// taken, or if there are too many keys. Since version 6.
+    /// taken, or if there are too many keys.
     PutKey(ApiKey),
-    /// Removes a key. Answered with `Changed`; an unknown name is refused as `NoMember`. Since
-    /// version 6.
+    /// Removes a key. Answered with `Changed`; an unknown name is refused as `NoMember`.
     RemoveKey {
         /// Name of the key.
         name: Arc<str>,
     },
     /// Stores audit records. Answered with `Changed`. An overloaded leader refuses them at once.
-    /// Since version 6.
     RecordAudit(Vec<AuditRecord>),
     /// Stores an app in place of the version that it names. Answered with `Changed`, and with a
-    /// conflict if the id or the key is taken, or the app has another version. Since version 7.
+    /// conflict if the id or the key is taken, or the app has another version.
     PutApp(Arc<App>),
     /// Removes the app with this id. Answered with `Changed`; an unknown id is refused as
-    /// `NoMember`. Since version 7.
+    /// `NoMember`.
     RemoveApp(Arc<str>),
     /// Changes a message rule or the store. Answered with `Changed`; an unknown rule, app or node
-    /// is refused as `NoMember`. Since version 13.
+    /// is refused as `NoMember`.
     Rule(RuleRequest),
-    /// Asks whether the node with the embedded store has announced a stop. Since version 14.
+    /// Asks whether the node with the embedded store has announced a stop.
     StoreRestart,
     /// Attaches a session, or ends it with its stream. Answered with `Changed`, or with `Gone` if
     /// the process has no such session.
     Attachment(AttachmentCommand),
     /// Lists the members that load their state, as this node knows them, completed by the leader if
-    /// it can be reached. Since version 15.
+    /// it can be reached.
     Loading,
-    /// Lists the members that load their state, as the leader knows them. Since version 15.
+    /// Lists the members that load their state, as the leader knows them.
     LoadingMembers,
-    /// Lists the recent ends of servers' sessions that this node has applied. Since version 15.
+    /// Lists the recent ends of servers' sessions that this node has applied.
     ServerEnds {
         /// Session whose end is listed at any age, if the node still knows it.
         epoch: Option<Epoch>,
     },
-    /// Like [`AttachmentCommand::Lose`], for a stream whose key or app has ended. Since version 15.
+    /// Like [`AttachmentCommand::Lose`], for a stream whose key or app has ended.
     LoseUnauthorized(AttachmentId),
-    /// Stores a member rule in place of the one with its name. Answered with `Changed`. Since
-    /// version 15.
+    /// Stores a member rule in place of the one with its name. Answered with `Changed`.
     PutMemberRule(Arc<MemberRule>),
     /// Removes the member rule with this stored name. Answered with `Changed`; an unknown name is
-    /// refused as `NoMember`. Since version 15.
+    /// refused as `NoMember`.
     RemoveMemberRule(Arc<str>),
-    /// Lists a page of the topics that have a user as a member, by a linearizable read. Since
-    /// version 15.
+    /// Lists a page of the topics that have a user as a member, by a linearizable read.
     Memberships {
         /// Stored name of the user.
         user: Arc<str>,
@@ -161,7 +153,7 @@ pub enum DirectoryRequest {
         after: Option<Arc<str>>,
     },
     /// Lists the gateways that have not reported their members for the current rules, by a
-    /// linearizable read. Since version 15.
+    /// linearizable read.
     Unreported {
         /// App of the rules; `None` for the default app.
         app: Option<Arc<str>>,
@@ -177,56 +169,8 @@ pub enum RuleRequest {
     Remove(Arc<str>),
     /// Makes the directory node with this id the one with the embedded store.
     MoveStore(u64),
-    /// Like `MoveStore`, but refused if the messages can't go along. Since version 15.
+    /// Like `MoveStore`, but refused if the messages can't go along.
     MoveKeepingStore(u64),
-}
-
-impl DirectoryRequest {
-    /// First version in which nodes accept the request.
-    pub fn since(&self) -> u8 {
-        match self {
-            Self::RevokeTokens { .. } | Self::PutDelayedWebhook { .. } => REVOKES,
-            Self::PutKey(_) | Self::RemoveKey { .. } | Self::RecordAudit(_) => KEYS,
-            Self::PutApp(_) | Self::RemoveApp(_) => APPS,
-            Self::StoreRestart
-            | Self::Rule(RuleRequest::MoveKeepingStore(_))
-            | Self::Change(GroupChange::RemoveKeepingStore { .. }) => STORE_MOVES,
-            Self::Rule(_) => STORED_MESSAGES,
-            Self::Attachment(_) | Self::LoseUnauthorized(_) => SESSION_STREAMS,
-            Self::ServerEnds { .. } => SERVER_ENDS,
-            Self::Loading | Self::LoadingMembers => LOADING_MEMBERS,
-            Self::PutMemberRule(_)
-            | Self::RemoveMemberRule(_)
-            | Self::Memberships { .. }
-            | Self::Unreported { .. } => MEMBER_RULES,
-            _ => 0,
-        }
-    }
-
-    /// Form of the request for a node that accepts it. A node of version 14 moves the store with
-    /// its messages, too, but decides by itself when to give them up.
-    #[must_use]
-    pub fn sent(self, version: u8) -> Self {
-        match self {
-            Self::LoseUnauthorized(id) if version < SERVER_ENDS => {
-                Self::Attachment(AttachmentCommand::Lose(id))
-            }
-            // Such a node leads only a cluster without member rules. A refusal would hit the other
-            // operations of the batch, too.
-            Self::Batch(mut batch) if version < MEMBER_RULES => {
-                batch.strip_members();
-                Self::Batch(batch)
-            }
-            _ if version >= KEPT_STORES => self,
-            Self::Rule(RuleRequest::MoveKeepingStore(node)) => {
-                Self::Rule(RuleRequest::MoveStore(node))
-            }
-            Self::Change(GroupChange::RemoveKeepingStore { id }) => {
-                Self::Change(GroupChange::Remove { id })
-            }
-            other => other,
-        }
-    }
 }
 
 /// Request with its number. Answers may come in any order.

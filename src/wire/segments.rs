@@ -1,4 +1,4 @@
-//! Frames with which a directory node gets earlier changes from another node. Since version 16 they
+//! Frames with which a directory node gets earlier changes from another node. They
 //! can follow a hello with the purpose `Identify`.
 
 use bytes::Bytes;

@@ -1,5 +1,4 @@
-//! Requests that read all messages out of the embedded store, and put saved ones back. Since
-//! version 14.
+//! Requests that read all messages out of the embedded store, and put saved ones back.
 
 use std::sync::Arc;
 

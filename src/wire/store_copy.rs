@@ -1,5 +1,5 @@
 //! Requests that copy the embedded store: to another node for a move, or to a new file of the same
-//! node for a compaction. Since version 14.
+//! node for a compaction.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,16 +1,15 @@
-//! Frames between a process and the node with the embedded message store. Since version 13.
+//! Frames between a process and the node with the embedded message store.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use switchboard_directory::Stream;
 
-pub use crate::frames::STOP_NOTICE;
+use crate::frames::Reserved;
 use crate::store_backup::{Export, ExportPage, Import, ImportCounts};
 use crate::store_copy::{CopyRequest, CopyState};
 use crate::stored::{Append, Link, Page, Position, Read, StoreError, Usage};
 use crate::survey::{Survey, SurveyQuery};
-use crate::versions::{STORE_BACKUPS, STORE_MOVES, STORE_SHARES, STORE_USAGE};
 
 /// State of the store's file. A file that does not contain a reported state was rolled back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,27 +36,26 @@ pub struct StoreRequest {
 pub enum StoreOperation {
     /// Exchanges checkpoints, and nothing else.
     Check,
-    /// Appends messages in this order.
-    Append(Vec<Append>),
+    /// Reserved number.
+    Reserved1(Reserved),
     /// Reads a part of a stream.
     Read(Read),
     /// Deletes the messages of a stream.
     Delete(Stream),
-    /// Form of `Append` on a stream, with the account of each message. Since version 14.
-    AppendFor(Vec<u32>, Vec<Append>),
-    /// Takes a step of a survey. Since version 14.
+    /// Appends messages in this order.
+    Append(#[serde(with = "with_accounts")] Vec<Append>),
+    /// Takes a step of a survey.
     Survey(SurveyQuery),
-    /// Reads a page of all messages. Since version 14.
+    /// Reads a page of all messages.
     Export(Export),
-    /// Inserts saved messages. Since version 14.
+    /// Inserts saved messages.
     Import(Vec<Import>),
-    /// Reads the use of the room. Since version 14.
+    /// Reads the use of the room.
     Usage,
-    /// Begins, feeds or reports a copy of the store. Its answer has no valid checkpoint. Since
-    /// version 14.
+    /// Begins, feeds or reports a copy of the store. Its answer has no valid checkpoint.
     Copy(CopyRequest),
     /// Finds the first message of a stream since the store was opened. Its answer has no valid
-    /// checkpoint. Since version 14.
+    /// checkpoint.
     FirstAppend {
         /// Key of the stream.
         key: Arc<str>,
@@ -66,32 +64,23 @@ pub enum StoreOperation {
     },
 }
 
-impl StoreOperation {
-    /// Form for a stream to a node of this version; `None` if that version lacks the operation.
-    pub fn sent(self, version: u8) -> Option<Self> {
-        match self {
-            Self::Append(appends) if version >= STORE_SHARES => Some(Self::AppendFor(
-                appends.iter().map(|append| append.account).collect(),
-                appends,
-            )),
-            Self::Survey(_) if version < STORE_SHARES => None,
-            Self::Export(_) | Self::Import(_) if version < STORE_BACKUPS => None,
-            Self::Usage if version < STORE_USAGE => Some(Self::Check),
-            Self::Copy(_) | Self::FirstAppend { .. } if version < STORE_MOVES => None,
-            other => Some(other),
-        }
+/// Form of appends on a link: the list of their accounts, and then the appends.
+mod with_accounts {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::Append;
+
+    pub(super) fn serialize<S: Serializer>(appends: &[Append], to: S) -> Result<S::Ok, S::Error> {
+        let accounts: Vec<u32> = appends.iter().map(|append| append.account).collect();
+        (accounts, appends).serialize(to)
     }
 
-    /// Operation as it was before [`Self::sent`].
-    pub fn received(self) -> Self {
-        let Self::AppendFor(accounts, mut appends) = self else {
-            return self;
-        };
-
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Append>, D::Error> {
+        let (accounts, mut appends) = <(Vec<u32>, Vec<Append>)>::deserialize(from)?;
         for (append, account) in appends.iter_mut().zip(accounts) {
             append.account = account;
         }
-        Self::Append(appends)
+        Ok(appends)
     }
 }
 

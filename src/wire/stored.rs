@@ -71,7 +71,7 @@ impl Link {
         }
     }
 
-    /// Id of the stored message. Custom gateways and earlier releases have the link only there.
+    /// Id of the stored message. Custom gateways have the link only there.
     pub fn message_id(&self, plain_id: &str) -> String {
         format!(
             "{plain_id}{ID_SEPARATOR}{}{ID_SEPARATOR}{:08x}",
@@ -103,7 +103,7 @@ pub struct Append {
     /// Set if the sender may repeat the message.
     pub key: Option<AppendKey>,
     /// Result of [`account`]; 0 if unknown. Each has a share of its app's room. It travels in
-    /// [`StoreOperation::AppendFor`](crate::store_link::StoreOperation).
+    /// [`StoreOperation::Append`](crate::store_link::StoreOperation).
     #[serde(skip)]
     pub account: u32,
 }
@@ -191,8 +191,7 @@ pub enum StoreError {
     /// The key came with another digest before. Nothing was changed.
     #[error("the key was used for another message")]
     KeyReused,
-    /// The embedded store restarts, opens its file or finishes a move. Nothing was changed. Since
-    /// version 14.
+    /// The embedded store restarts, opens its file or finishes a move. Nothing was changed.
     #[error("{0}")]
     Paused(String),
 }

@@ -10,7 +10,7 @@ use rmp_serde::decode::Error::InvalidMarkerRead;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// First byte of a tagged frame. A positional frame begins with its id, which is never 0.
+/// First byte of a tagged frame.
 const TAGGED: u8 = 0;
 
 /// Maximum length of a tagged frame, in bytes. The largest batch of pushes fits into it.
@@ -19,18 +19,14 @@ pub const FRAME_BYTES_MAX: usize = 64 << 20;
 /// Maximum nesting of a frame. Unknown fields could otherwise exhaust the stack.
 const DEPTH_MAX: usize = 32;
 
-pub(crate) fn is_tagged(frame: &[u8]) -> bool {
-    frame.first() == Some(&TAGGED)
-}
-
 pub(crate) fn append<T: Serialize>(value: &T, mut bytes: Vec<u8>) -> Result<Vec<u8>> {
     bytes.push(TAGGED);
     rmp_serde::encode::write_named(&mut bytes, value).map_err(|_| Error::SerdeSerCustom)?;
     Ok(bytes)
 }
 
-/// Reads a whole frame.
-pub(crate) fn read<T: DeserializeOwned>(frame: &[u8]) -> Result<T> {
+/// Reads a whole frame, so that no bytes are left.
+pub(crate) fn take<T: DeserializeOwned>(frame: &[u8]) -> Result<(T, &[u8])> {
     let body = frame.strip_prefix(&[TAGGED]).ok_or(Error::SerdeDeCustom)?;
     let mut from = rmp_serde::Deserializer::from_read_ref(body);
     from.set_max_depth(DEPTH_MAX);
@@ -42,7 +38,7 @@ pub(crate) fn read<T: DeserializeOwned>(frame: &[u8]) -> Result<T> {
         Err(InvalidMarkerRead(_))
     );
     if is_whole {
-        Ok(value)
+        Ok((value, &[]))
     } else {
         Err(Error::DeserializeBadEncoding)
     }

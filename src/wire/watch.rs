@@ -1,34 +1,17 @@
 //! Frames of a watch about revoked tokens, keys, apps and rules, and the requests of a watcher.
-//! Each frame of a node begins with a number that no variant of a
-//! [`WatchFrame`](super::peer::WatchFrame) has.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use switchboard_directory::{
-    ApiKey, AppChange, Connection, ConnectionId, Epoch, MemberRuleChange, Revision, Revocation,
-    RuleChange,
+    ApiKey, AppChange, ConnectionId, Epoch, MemberRuleChange, Revision, Revocation, RuleChange,
 };
 
+use super::frames::Reserved;
 use super::peer::{FoundUsers, Who};
 
-/// First byte of a frame with [`Revocations`] in a watch.
-pub const REVOCATIONS_FRAME: u8 = 126;
-
-/// First byte of a frame with [`KeyChanges`] in a watch.
-pub const KEYS_FRAME: u8 = 125;
-
-/// First byte of a frame with [`AppChanges`] in a watch.
-pub const APPS_FRAME: u8 = 124;
-
-/// First byte of a frame with a [`WatchAnswer`].
-pub const ANSWER_FRAME: u8 = 123;
-
-/// First byte of a frame with [`RuleChanges`] in a watch.
-pub const RULES_FRAME: u8 = 122;
-
-/// First byte of a frame with [`MemberRuleChanges`] in a watch.
-pub const MEMBER_RULES_FRAME: u8 = 121;
+/// Maximum [`LastSeenRequest`]s of a watch that wait for their answer.
+pub const LAST_SEEN_UNDER_WAY: usize = 16;
 
 /// Users with revoked tokens. A watch starts with all of them, in one or several frames, and
 /// continues with changes. A revocation that is over has the times 0.
@@ -100,21 +83,21 @@ pub struct MemberRuleChanges {
     pub changes: Vec<MemberRuleChange>,
 }
 
-/// Frame from a watcher to its node. Before version 11 a watcher sends only a
-/// [`Stamp`](super::peer::Stamp).
+/// Request of a watcher to its node.
 ///
 /// The node counts how often it was asked to keep each name: a filtered watch has the changes of
 /// the user and of the topic with that name while the number is above 0.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WatchRequest {
-    /// Stamp, which the node echoes after a linearizable read.
+    /// Number from the watcher's clock, which the node echoes after a linearizable read. Two clocks
+    /// are never compared.
     Stamp(u64),
     /// Stamp that no reader waits for. The node echoes it after its next read, and begins none.
     IdleStamp(u64),
     /// Asks for a frame that shows this revision, also if the filter hides its changes.
     Reach(Revision),
-    /// Asks for the [`WatchAnswer::Page`] after this connection.
-    Load(Option<ConnectionId>),
+    /// Reserved number.
+    Reserved3(Reserved),
     /// Asks for users, and is answered with [`WatchAnswer::Found`] or [`WatchAnswer::TooMany`].
     Find {
         /// Users to find.
@@ -126,18 +109,17 @@ pub enum WatchRequest {
     Keep(Vec<Arc<str>>),
     /// Keeps these names once less.
     Forget(Vec<Arc<str>>),
-    /// Leaves out changes of connections, except those of this gateway, those of kept users, and
-    /// takeovers. `None` ends the filter.
+    /// Leaves out changes of connections and topics, except those of this gateway, those of kept
+    /// names, and takeovers. `None` ends the filter.
     Filter(Option<Arc<str>>),
-    /// First request of every watch since version 14. The node sends nothing before it.
+    /// First request of every watch. The node sends nothing before it.
     Begin {
-        /// Whether the watcher asks for topics. Then a snapshot has none, and a filter leaves out
-        /// their changes, except those of this gateway and those of kept topics.
+        /// Always `true`: a snapshot has no topics.
         asks_for_topics: bool,
     },
-    /// Asks for the [`WatchAnswer::TopicPage`] after this name. Since version 14.
-    LoadTopics(Option<Arc<str>>),
-    /// Asks for topics, and is answered with [`WatchAnswer::FoundTopics`]. Since version 14.
+    /// Reserved number.
+    Reserved9(Reserved),
+    /// Asks for topics, and is answered with [`WatchAnswer::FoundTopics`].
     FindTopics {
         /// Topics to find.
         topics: Vec<Arc<str>>,
@@ -146,23 +128,15 @@ pub enum WatchRequest {
     },
 }
 
-/// Topics and memberships, each with its sessions, as in
-/// [`SnapshotTopics`](super::peer::WatchFrame::SnapshotTopics).
+/// Topics and memberships, each with its sessions.
 pub type TopicList = Vec<(Arc<str>, Vec<Epoch>)>;
 
 /// Answer to a [`WatchRequest`], in the order of the requests. It follows all changes up to its
 /// revision, and precedes all later ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WatchAnswer {
-    /// Live connections, ordered by id.
-    Page {
-        /// Revision of the page.
-        revision: Revision,
-        /// Connections after the requested one, without a gap.
-        connections: Vec<(ConnectionId, Arc<Connection>)>,
-        /// Whether more connections follow.
-        more: bool,
-    },
+    /// Reserved number.
+    Reserved0(Reserved),
     /// Connections of users.
     Found {
         /// Live connections.
@@ -172,18 +146,10 @@ pub enum WatchAnswer {
     },
     /// The users have more connections than one frame holds.
     TooMany,
-    /// Precedes a `Found` that may lack connections that ended up to this revision. Since version
-    /// 14.
+    /// Precedes a `Found` that may lack connections that ended up to this revision.
     FormerGap(Revision),
-    /// Memberships and topics, ordered by name.
-    TopicPage {
-        /// Revision of the page.
-        revision: Revision,
-        /// Those after the requested name, without a gap.
-        topics: TopicList,
-        /// Whether more follow.
-        more: bool,
-    },
+    /// Reserved number.
+    Reserved4(Reserved),
     /// Part of the answer to [`WatchRequest::FindTopics`].
     FoundTopics {
         /// Revision of all parts.
@@ -206,4 +172,22 @@ pub struct EndedConnection {
     pub user: Arc<str>,
     /// Name of its gateway.
     pub gateway: Arc<str>,
+}
+
+/// Stamp that a reader waits for, with users who are offline in the watcher's copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastSeenRequest {
+    /// Stamp, as in [`WatchRequest::Stamp`].
+    pub stamp: u64,
+    /// Users whose last close is wanted.
+    pub users: Vec<Arc<str>>,
+}
+
+/// Answer to the oldest [`LastSeenRequest`]. It precedes the echo of the stamp.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastSeenAnswer {
+    /// Revision up to which all changes were sent. It covers the read for the stamp.
+    pub revision: Revision,
+    /// Time of the last close of each user in ms since 1970, as far as it is retained.
+    pub times: Vec<Option<u64>>,
 }

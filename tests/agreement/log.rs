@@ -271,7 +271,7 @@ impl RandomLog {
                 let ended = state
                     .members()
                     .pairs()
-                    .map(|(_, epoch)| *epoch)
+                    .map(|(_, epoch)| epoch)
                     .min()
                     .unwrap_or(epoch);
                 Command::App(AppCommand::DropMembers {

@@ -2,14 +2,13 @@
 
 use std::collections::VecDeque;
 
-use switchboard::view::{NameChanges, Need};
 use switchboard_directory::{Members, Revision, scope};
 use switchboard_gateway::LoneReplica;
 use switchboard_node::LoneFilter;
 use switchboard_peer::WatchItem;
+use switchboard_push::view::{NameChanges, Need};
+use switchboard_wire::frames::WatcherFrame;
 use switchboard_wire::peer::{WatchFrame, WatchFrom};
-use switchboard_wire::versions::{PACKED_PAGES, TOPIC_REQUESTS, WATCH_REQUESTS};
-use switchboard_wire::watch_frames::Extended;
 
 use super::log::{APP, CHANNELS, RandomLog, USERS};
 use super::{Coverage, LaggingNode};
@@ -28,7 +27,6 @@ struct Watch {
     node: usize,
     /// Number of snapshots that the node had installed at the start of the watch.
     installed: usize,
-    version: u8,
     filter: LoneFilter,
     /// Revision up to which everything was sent.
     cursor: Revision,
@@ -116,7 +114,7 @@ impl ReplicaRun {
 
     fn follow(&mut self, log: &mut RandomLog, nodes: &[LaggingNode; 2], seen: &mut Coverage) {
         let Some(watch) = &mut self.watch else {
-            self.watch = self.begin(log, nodes);
+            self.watch = Some(self.begin(log, nodes));
             return;
         };
         let node = &nodes[watch.node];
@@ -144,11 +142,7 @@ impl ReplicaRun {
         nodes: &[LaggingNode; 2],
         seen: &mut Coverage,
     ) -> bool {
-        let Some(watch) = self
-            .watch
-            .as_mut()
-            .filter(|watch| watch.version >= WATCH_REQUESTS)
-        else {
+        let Some(watch) = self.watch.as_mut() else {
             return false;
         };
         let (node, applied) = (
@@ -162,14 +156,12 @@ impl ReplicaRun {
             return false;
         };
         let items: Vec<_> = match request {
-            Extended::Other(request) => {
-                let answers = node
-                    .node
-                    .take(&mut watch.filter, request, log.rng.usize(1..4));
+            WatcherFrame::Request(request) => {
+                let answers = node.node.take(&mut watch.filter, request);
                 answers.into_iter().map(WatchItem::Answer).collect()
             }
-            Extended::LastSeen(_) => unreachable!("the replica takes no stamp"),
-            Extended::Page(request) => {
+            WatcherFrame::LastSeen(_) => unreachable!("the replica takes no stamp"),
+            WatcherFrame::Page(request) => {
                 let pages = node
                     .node
                     .pages(&mut watch.filter, request, log.rng.usize(1..40));
@@ -183,37 +175,24 @@ impl ReplicaRun {
         true
     }
 
-    fn begin(&mut self, log: &mut RandomLog, nodes: &[LaggingNode; 2]) -> Option<Watch> {
-        let earlier = [WATCH_REQUESTS - 1, TOPIC_REQUESTS - 1]
-            .get(log.rng.usize(0..16))
-            .copied();
-        let later = [TOPIC_REQUESTS, PACKED_PAGES, PACKED_PAGES][log.rng.usize(0..3)];
-        let version = earlier.unwrap_or(later);
+    fn begin(&mut self, log: &mut RandomLog, nodes: &[LaggingNode; 2]) -> Watch {
         let node = log.rng.usize(0..2);
         let of = &nodes[node];
         let (cursor, frames) = match self.replica.begin() {
             WatchFrom::After(revision) => (revision, Vec::new()),
-            from => (
-                0,
-                of.node
-                    .snapshot(from == WatchFrom::Snapshot, earlier.is_some()),
-            ),
+            WatchFrom::Sessions => (0, of.node.snapshot()),
         };
-        let (installed, filter, sent) = (
-            of.installed,
-            of.node.filter(earlier.is_none()),
-            VecDeque::new(),
-        );
+
         let mut watch = Watch {
             node,
-            installed,
-            version,
-            filter,
+            installed: of.installed,
+            filter: of.node.filter(),
             cursor,
-            sent,
+            sent: VecDeque::new(),
         };
         watch.send(frames);
-        self.replica.open(version, "gw-0").then_some(watch)
+        self.replica.open("gw-0");
+        watch
     }
 
     /// Looks up a random user like a push does, and asks a node if the user is not held.

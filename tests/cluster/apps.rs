@@ -2,9 +2,8 @@
 
 use axum::http::Method;
 use serde_json::{Value, json};
-use switchboard_test_kit::released_program;
 
-use crate::harness::{Answer, Cluster, PROGRAM, Process, eventually};
+use crate::harness::{Answer, Cluster, Process, eventually};
 
 async fn send(cluster: &Cluster, method: Method, path: &str, body: Value) -> Answer {
     cluster
@@ -392,42 +391,6 @@ async fn secrets_of_apps_follow_the_cluster_secret() {
         rotated["previous_secret_expires"].is_string(),
         "only a readable secret stays valid: {rotated}"
     );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn apps_wait_until_no_released_node_is_a_member() {
-    let Some(program) = released_program("c11ec70") else {
-        return;
-    };
-    let mut cluster = Cluster::found(3);
-    cluster.program = program;
-    cluster.start_node(1).await;
-    cluster.program = PROGRAM.into();
-    let file = apps_file(&cluster, "apps", entry("a"));
-    for id in [2, 3] {
-        cluster.start_node_with(id, &[&file]).await;
-    }
-    cluster.wait_ready().await;
-    eventually("the leader warns", async || {
-        if cluster.leader().await != 3 {
-            cluster.transfer_leader(3).await;
-        }
-        cluster
-            .node(3)
-            .log()
-            .contains("[1] run an earlier release")
-            .then_some(())
-    })
-    .await;
-    let refused = send(&cluster, Method::POST, "/v1/apps", json!({})).await;
-    assert!(
-        refused.status >= 400 && refused.body.to_string().contains("release"),
-        "{}",
-        refused.body
-    );
-    wait_for_apps(&cluster, &[]).await;
-    restart(&mut cluster, 1, &[&file]).await;
-    wait_for_apps(&cluster, &["a"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

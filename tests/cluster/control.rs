@@ -5,15 +5,15 @@ use axum::http::Method;
 use axum::routing::post;
 use axum::{Json, Router};
 use serde_json::{Value, json};
-use switchboard::clock;
+use switchboard_runtime::clock;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::harness::{Answer, Cluster, eventually, in_time};
+use crate::harness::{Answer, Cluster, CustomSession, SYNC, eventually, in_time};
 
 /// Custom gateway that renews rarely, and receives release requests by HTTP.
 struct CustomGateway {
-    path: String,
+    session: CustomSession,
     epoch: u64,
     told: mpsc::UnboundedReceiver<Value>,
     server: JoinHandle<()>,
@@ -32,12 +32,10 @@ impl CustomGateway {
         let router = Router::new().route("/deliver", post(deliver));
         let server = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
         let body = json!({ "gateway": gateway, "deliver_url": deliver_url, "lease_ms": 60_000 });
-        let opened = cluster.http.post(api, "/v1/sessions", body).await;
-        assert_eq!(opened.status, 201, "{}", opened.body);
-        let path = format!("/v1/sessions/{}", opened.body["session"].as_str().unwrap());
+        let session = cluster.http.open_session(api, body).await;
         Self {
-            path,
-            epoch: opened.body["epoch"].as_u64().unwrap(),
+            epoch: session.epoch(),
+            session,
             told,
             server,
         }
@@ -48,17 +46,12 @@ impl CustomGateway {
     }
 
     /// Executes one operation.
-    async fn op(&self, cluster: &Cluster, api: &str, op: Value) -> Value {
-        let answer = cluster
-            .http
-            .post(api, &format!("{}/batch", self.path), json!({ "ops": [op] }))
-            .await;
-        assert_eq!(answer.status, 200, "{}", answer.body);
-        answer.body["results"][0].clone()
+    async fn op(&self, api: &str, op: Value) -> Value {
+        self.session.apply(api, json!([op])).await["results"][0].take()
     }
 
     /// Releases the connection of the next release request, and returns the request.
-    async fn obey(&mut self, cluster: &Cluster, api: &str) -> Value {
+    async fn obey(&mut self, api: &str) -> Value {
         let request = in_time("a release request", self.told.recv())
             .await
             .unwrap();
@@ -66,7 +59,6 @@ impl CustomGateway {
         let serial: u64 = id.rsplit('-').next().unwrap().parse().unwrap();
         let done = self
             .op(
-                cluster,
                 api,
                 json!({ "op": "unregister", "serial": serial, "reason": "kicked" }),
             )
@@ -108,14 +100,8 @@ async fn a_place_goes_over_when_its_gateway_has_given_it_up() {
     );
     let mut old = CustomGateway::open(&cluster, &follower, "old").await;
     let new = CustomGateway::open(&cluster, &gateway, "new").await;
-    let granted = old
-        .op(&cluster, &gateway, exclusive(1, "ann", "newest_wins"))
-        .await["granted"]
-        .clone();
-    let refused = new
-        .op(&cluster, &follower, exclusive(1, "ann", "oldest_wins"))
-        .await["error"]
-        .clone();
+    let granted = old.op(&gateway, exclusive(1, "ann", "newest_wins")).await["granted"].clone();
+    let refused = new.op(&follower, exclusive(1, "ann", "oldest_wins")).await["error"].clone();
     let owner = json!({ "connection": old.id(1), "gateway": "old", "device": null, "granted": granted, "live": true });
     assert_eq!(
         (&refused["code"], &refused["owner"]),
@@ -123,9 +109,7 @@ async fn a_place_goes_over_when_its_gateway_has_given_it_up() {
     );
     assert_eq!(refused["temporary"], false);
 
-    let waits = new
-        .op(&cluster, &follower, exclusive(2, "ann", "newest_wins"))
-        .await;
+    let waits = new.op(&follower, exclusive(2, "ann", "newest_wins")).await;
     assert_eq!(
         waits,
         json!({ "ok": true, "connection": new.id(2), "pending": true })
@@ -135,7 +119,7 @@ async fn a_place_goes_over_when_its_gateway_has_given_it_up() {
         old.id(1),
         "until it is given up"
     );
-    let request = old.obey(&cluster, &gateway).await;
+    let request = old.obey(&gateway).await;
     assert_eq!(
         request,
         json!({ "type": "release", "connection": old.id(1), "code": 4004 })
@@ -148,7 +132,6 @@ async fn a_place_goes_over_when_its_gateway_has_given_it_up() {
         );
     }
     let taken = old.op(
-        &cluster,
         &follower,
         json!({ "op": "register", "serial": 2, "user": "ann",
         "policy": "newest_wins", "handover": "immediate" }),
@@ -163,39 +146,19 @@ async fn late_copies_and_late_farewells_change_nothing() {
         cluster.node(cluster.follower().await).api(),
         cluster.gateway("gw-1").api(),
     );
-    let open = |attempt| json!({ "gateway": "gw-9", "nonce": "me", "attempt": attempt, "lease_ms": 60_000 });
-    let opened = cluster.http.post(&gateway, "/v1/sessions", open(1)).await;
-    assert_eq!(
-        cluster
-            .http
-            .post(&follower, "/v1/sessions", open(1))
-            .await
-            .body,
-        opened.body,
-        "one session"
-    );
-    let batch_of = |opened: &Answer| {
-        format!(
-            "/v1/sessions/{}/batch",
-            opened.body["session"].as_str().unwrap()
-        )
-    };
-    let path = batch_of(&opened);
+    let open = json!({ "gateway": "gw-9", "nonce": "me", "lease_ms": 60_000 });
+    let session = cluster.http.open_session(&gateway, open.clone()).await;
+    let copy = cluster.http.open_session(&follower, open.clone()).await;
+    assert_eq!(copy.id, session.id, "one session");
+
     let batch =
         json!({ "seq": 1, "ops": [exclusive(1, "zoe", "newest_wins"), register(2, "yan")] });
-    let first = cluster.http.post(&gateway, &path, batch.clone()).await;
+    let first = session.batch(&gateway, batch.clone()).await;
     let unregister = json!({ "seq": 2, "ops": [{ "op": "unregister", "serial": 2 }] });
+    session.batch(&follower, unregister).await;
     assert_eq!(
-        cluster.http.post(&follower, &path, unregister).await.status,
-        200
-    );
-    assert_eq!(
-        cluster
-            .http
-            .post(&follower, &path, batch.clone())
-            .await
-            .body,
-        first.body,
+        session.batch(&follower, batch.clone()).await,
+        first,
         "answered as the first was"
     );
     assert_eq!(
@@ -204,46 +167,42 @@ async fn late_copies_and_late_farewells_change_nothing() {
         "and nobody comes back by it"
     );
 
-    // The process lost its session and opens the next one. Its earlier requests arrive late.
-    let next = cluster.http.post(&gateway, "/v1/sessions", open(2)).await;
-    assert_eq!(next.status, 201, "{}", next.body);
-    let since = first.body["results"][0]["granted"].clone();
-    let mut again = exclusive(1, "zoe", "newest_wins");
-    again["since"] = since;
-    let back = cluster
-        .http
-        .post(
-            &follower,
-            &batch_of(&next),
-            json!({ "seq": 1, "ops": [again] }),
-        )
+    // The process lost its session and gets the next one. Its earlier requests arrive late.
+    let ended = cluster
+        .control(Method::DELETE, &gateway, &session.path(), json!({}))
         .await;
-    assert_eq!(back.body["results"][0]["ok"], true, "{}", back.body);
-    let late = cluster.http.post(&follower, "/v1/sessions", open(1)).await;
-    assert_eq!(
-        late.body, next.body,
-        "an older request of the same process ends nothing"
-    );
+    assert_eq!(ended.status, 204);
+    let replaced = session.sync(&gateway, json!({})).await;
+    let next = CustomSession::new(&cluster.http, open.clone(), &replaced.body);
+    assert_ne!(next.id, session.id);
+    let mut again = exclusive(1, "zoe", "newest_wins");
+    again["since"] = first["results"][0]["granted"].clone();
+    let back = next
+        .batch(&follower, json!({ "seq": 1, "ops": [again] }))
+        .await;
+    assert_eq!(back["results"][0]["ok"], true, "{back}");
+
     for late in [
-        batch,
-        json!({ "seq": 3, "ops": [{ "op": "unregister", "serial": 1 }] }),
+        open,
+        session.request(batch),
+        session.request(json!({ "seq": 3, "ops": [{ "op": "unregister", "serial": 1 }] })),
     ] {
-        let answer = cluster.http.post(&follower, &path, late).await;
+        let answer = cluster.http.post(&follower, SYNC, late).await.body;
         assert_eq!(
-            (answer.status, &answer.body["error"]["code"]),
-            (412, &json!("fenced"))
+            (&answer["session"], &answer["results"]),
+            (&json!(next.id), &json!([])),
+            "an older request of the same process ends and changes nothing"
         );
-        assert_eq!(answer.body["error"]["applied"], "no");
     }
     for api in cluster.apis() {
         let zoe = cluster.user(&api, "zoe").await;
         assert_eq!(
-            zoe["connections"][0]["id"], back.body["results"][0]["connection"],
+            zoe["connections"][0]["id"], back["results"][0]["connection"],
             "{api}"
         );
     }
     let other = json!({ "gateway": "gw-9", "nonce": "other", "lease_ms": 60_000 });
-    let taken = cluster.http.post(&gateway, "/v1/sessions", other).await;
+    let taken = cluster.http.post(&gateway, SYNC, other).await;
     assert_eq!(
         (taken.status, &taken.body["error"]["code"]),
         (409, &json!("conflict"))
@@ -259,10 +218,7 @@ async fn services_close_and_change_connections_wherever_they_are() {
     );
     let mut own = CustomGateway::open(&cluster, &gateway, "own").await;
     for (serial, user) in [(1, "ann"), (2, "ann"), (3, "bob")] {
-        assert_eq!(
-            own.op(&cluster, &follower, register(serial, user)).await["ok"],
-            true
-        );
+        assert_eq!(own.op(&follower, register(serial, user)).await["ok"], true);
     }
     let path = format!("/v1/connections/{}/meta", own.id(1));
     let put = async |if_match: &str| {
@@ -310,7 +266,7 @@ async fn services_close_and_change_connections_wherever_they_are() {
     let disconnect = cluster
         .http
         .post(&gateway, "/v1/users/ann/disconnect", body);
-    let (answer, request) = tokio::join!(disconnect, own.obey(&cluster, &follower));
+    let (answer, request) = tokio::join!(disconnect, own.obey(&follower));
     assert_eq!(
         (&answer.body["disconnected"], &answer.body["pending"]),
         (&json!(1), &json!([])),
@@ -327,7 +283,7 @@ async fn services_close_and_change_connections_wherever_they_are() {
     );
     let path = format!("/v1/connections/{}?timeout_ms=30000", own.id(2));
     let delete = cluster.control(Method::DELETE, &follower, &path, Value::Null);
-    let (answer, request) = tokio::join!(delete, own.obey(&cluster, &gateway));
+    let (answer, request) = tokio::join!(delete, own.obey(&gateway));
     assert_eq!((answer.status, &request["code"]), (204, &json!(4003)));
     let again = cluster
         .control(Method::DELETE, &follower, &path, Value::Null)
@@ -338,8 +294,7 @@ async fn services_close_and_change_connections_wherever_they_are() {
     );
 
     let words = ["kick", "bob", "--device", "web"];
-    let ((code, stdout, stderr), request) =
-        tokio::join!(cluster.run(&words), own.obey(&cluster, &gateway));
+    let ((code, stdout, stderr), request) = tokio::join!(cluster.run(&words), own.obey(&gateway));
     assert_eq!(
         (code, stdout.as_str()),
         (0, "1 connection is closed\n"),
@@ -357,11 +312,11 @@ async fn a_banned_user_is_closed_and_stays_out_until_the_ban_is_over() {
         cluster.gateway("gw-1").api(),
     );
     let mut own = CustomGateway::open(&cluster, &gateway, "own").await;
-    own.op(&cluster, &gateway, register(1, "mallory")).await;
+    own.op(&gateway, register(1, "mallory")).await;
     let until_ms = clock::wall_ms() + 3000;
     let ban = json!({ "until": clock::rfc3339(until_ms), "reason": "spam", "timeout_ms": 30_000 });
     let banning = cluster.control(Method::PUT, &gateway, "/v1/bans/mallory", ban);
-    let (banned, request) = tokio::join!(banning, own.obey(&cluster, &follower));
+    let (banned, request) = tokio::join!(banning, own.obey(&follower));
     assert_eq!(
         (
             banned.status,
@@ -384,7 +339,7 @@ async fn a_banned_user_is_closed_and_stays_out_until_the_ban_is_over() {
             "eve is banned for ever; no connection had to be closed\n"
         )
     );
-    let refused = own.op(&cluster, &gateway, register(2, "eve")).await["error"].clone();
+    let refused = own.op(&gateway, register(2, "eve")).await["error"].clone();
     assert_eq!(
         (&refused["code"], &refused["message"]),
         (&json!("forbidden"), &json!("the user is banned: bots"))
@@ -394,11 +349,7 @@ async fn a_banned_user_is_closed_and_stays_out_until_the_ban_is_over() {
     let came_back = in_time("the end of the ban", async {
         loop {
             serial += 1;
-            if own
-                .op(&cluster, &gateway, register(serial, "mallory"))
-                .await["ok"]
-                == true
-            {
+            if own.op(&gateway, register(serial, "mallory")).await["ok"] == true {
                 break clock::wall_ms();
             }
         }
@@ -423,14 +374,12 @@ async fn a_banned_user_is_closed_and_stays_out_until_the_ban_is_over() {
     assert_eq!(cluster.run(&["bans", "remove", "eve"]).await.0, 0);
     assert_eq!(cluster.run(&["bans", "remove", "eve"]).await.0, 3);
     assert_eq!(
-        own.op(&cluster, &gateway, register(serial + 1, "eve"))
-            .await["ok"],
+        own.op(&gateway, register(serial + 1, "eve")).await["ok"],
         true
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[expect(clippy::too_many_lines, reason = "one scenario")]
 async fn topics_have_the_gateways_that_joined_them() {
     let cluster = Cluster::start(3, 1).await;
     let gateway = cluster.gateway("gw-1").api();
@@ -454,17 +403,12 @@ async fn topics_have_the_gateways_that_joined_them() {
         }
     };
     one.op(
-        &cluster,
         &gateway,
         json!({ "op": "join", "serial": 1, "topics": ["room:7", "room:8", "hall"] }),
     )
     .await;
-    two.op(
-        &cluster,
-        &gateway,
-        json!({ "op": "join", "topics": ["room:8"] }),
-    )
-    .await;
+    two.op(&gateway, json!({ "op": "join", "topics": ["room:8"] }))
+        .await;
     for (topic, own, name) in [
         ("room:7", &one, "one"),
         ("room:8", &one, "one"),
@@ -510,12 +454,8 @@ async fn topics_have_the_gateways_that_joined_them() {
         code == 0 && stdout.contains("hall") && stdout.contains("at least 1"),
         "{stdout}"
     );
-    two.op(
-        &cluster,
-        &gateway,
-        json!({ "op": "leave", "topics": ["room:8"] }),
-    )
-    .await;
+    two.op(&gateway, json!({ "op": "leave", "topics": ["room:8"] }))
+        .await;
     assert_eq!(
         next("topic.left").await,
         (json!("room:8"), json!("two"), json!(two.epoch))
@@ -524,7 +464,7 @@ async fn topics_have_the_gateways_that_joined_them() {
         .control(
             Method::DELETE,
             &gateway,
-            &one.path,
+            &one.session.path(),
             json!({ "fenced": true }),
         )
         .await;

@@ -170,61 +170,29 @@ async fn lists_have_versions_and_the_diagnosis_needs_no_majority() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_the_command_that_ends_the_way_back_says_so() {
-    let cluster = Cluster::start(1, 1).await;
-    let api = cluster.gateway("gw-1").api();
-    let warning = "now needs Switchboard 0.5.0 or later";
+async fn released_processes_have_their_version_and_a_diagnosis() {
+    let Some(released) = switchboard_test_kit::released_program() else {
+        return;
+    };
+    let mut cluster = Cluster::found(2);
+    cluster.start_node(1).await;
+    cluster.program = released;
+    cluster.start_node(2).await;
+    cluster.start_steady_gateways(1).await;
+    let info = cluster.http.get(&cluster.node(2).api(), "/v1/info").await;
+    let version = info.body["version"].as_str().unwrap();
 
-    for (rule, is_first) in [("rooms", true), ("halls", false)] {
-        let pattern = format!("{rule}:*");
-        let set = [
-            "member-rules",
-            "set",
-            rule,
-            "--topics",
-            &pattern,
-            "--api",
-            &api,
-        ];
-        let done = cluster.verb(&set).await;
-        assert_eq!(
-            (done.code, done.err.contains(warning)),
-            (0, is_first),
-            "{done:?}"
+    let (_, out, _) = cluster.run(&["gateways"]).await;
+    assert!(out.trim_end().ends_with(version), "{out}");
+
+    cluster.gateways.get_mut("gw-1").unwrap().kill();
+    cluster.finding(&cluster.node(1).api(), "no_gateway").await;
+    for api in cluster.apis() {
+        let status = cluster.verb(&["status", "--api", &api]).await;
+        let has = |text: &str| status.out.contains(text);
+        assert!(
+            has(VERSION) && has(version) && has("No gateway runs"),
+            "{status:?}"
         );
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn processes_of_every_release_have_their_versions_and_a_diagnosis() {
-    for (nth, release) in switchboard_test_kit::RELEASES.into_iter().enumerate() {
-        let Some(released) = switchboard_test_kit::released_program(release) else {
-            return;
-        };
-        let mut cluster = Cluster::found(2);
-        cluster.start_node(1).await;
-        cluster.program = released;
-        cluster.start_node(2).await;
-        cluster.start_steady_gateways(1).await;
-        let version = format!("0.{}.0", nth + 1);
-
-        let (_, out, _) = cluster.run(&["gateways"]).await;
-        assert!(out.trim_end().ends_with(&version), "{out}");
-
-        cluster.gateways.get_mut("gw-1").unwrap().kill();
-        cluster.finding(&cluster.node(1).api(), "no_gateway").await;
-        let of_node = cluster
-            .http
-            .get(&cluster.node(2).api(), "/v1/info")
-            .await
-            .body;
-        for api in cluster.apis() {
-            let status = cluster.verb(&["status", "--api", &api]).await;
-            let has = |text: &str| status.out.contains(text);
-            assert!(
-                has(VERSION) && has(of_node["version"].as_str().unwrap()) && has("No gateway runs"),
-                "{status:?}"
-            );
-        }
     }
 }

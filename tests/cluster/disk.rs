@@ -130,9 +130,10 @@ async fn a_commit_waits_for_slow_disks() {
     cluster.start_all(&[], 0).await;
     let api = cluster.node(cluster.leader().await).api();
     let open = async |gateway: &str| {
-        let session = json!({ "gateway": gateway, "nonce": "n", "lease_ms": 60_000 });
-        let opened = cluster.http.post(&api, "/v1/sessions", session).await;
-        assert_eq!(opened.status, 201, "{}", opened.body);
+        cluster
+            .http
+            .open_session(&api, json!({ "gateway": gateway }))
+            .await;
     };
     open("first").await;
 

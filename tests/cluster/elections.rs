@@ -2,21 +2,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use serde_json::json;
-use switchboard::net::framed;
-use switchboard::wire::peer::{Hello, PREAMBLE, Purpose};
-use switchboard_test_kit::released_program;
+use switchboard_runtime::net::framed;
+use switchboard_wire::peer::{Hello, PREAMBLE, Purpose};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
-use crate::harness::{Cluster, PROGRAM, Process, Socket, eventually};
-
-/// Release whose nodes and gateways disagree about the frame with the leader.
-const BLIND_RELEASE: &str = "15d2877";
+use crate::harness::{Cluster, Process, Socket, eventually};
 
 /// Changes the leader until the term exceeds the length of every peer address.
 async fn grow_old(cluster: &Cluster) {
@@ -69,53 +63,6 @@ async fn gateways_see_new_clients_after_many_elections() {
     grow_old(&cluster).await;
     assert_sees(&cluster, "gw-1", "gw-2").await;
     assert_sees(&cluster, "gw-2", "gw-1").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_released_cluster_that_has_gone_blind_is_upgraded_while_its_clients_stay() {
-    let Some(released) = released_program(BLIND_RELEASE) else {
-        return;
-    };
-    let mut cluster = Cluster::found(3);
-    cluster.program = released;
-    cluster.start_all(&[], 2).await;
-    let mut alice = cluster.connect("gw-1", "alice").await;
-    assert_pushed(&cluster, "gw-2", "alice", &mut alice).await;
-    grow_old(&cluster).await;
-    // A watch of that release fails at the frame with the leader, and may echo a stamp before.
-    // Its node may also send no such frame until the next election: it wakes when openraft
-    // publishes the leader in one channel, and reads it from another that is written later.
-    let status = async || {
-        cluster
-            .http
-            .get(&cluster.gateway("gw-2").api(), "/v1/users/alice")
-            .await
-            .status
-    };
-    let mut elected = Instant::now();
-    eventually("the gateway is blind", async || {
-        if elected.elapsed() > Duration::from_secs(10) {
-            cluster.transfer_leader(cluster.follower().await).await;
-            elected = Instant::now();
-        }
-        (status().await == 503).then_some(())
-    })
-    .await;
-
-    cluster.program = PROGRAM.into();
-    cluster.start_gateway("gw-3").await;
-    cluster.wait_ready().await;
-    assert_sees(&cluster, "gw-3", "gw-3").await;
-    for id in 1..=3 {
-        cluster.node(id).terminate();
-        cluster.nodes.get_mut(&id).unwrap().ended().await;
-        assert_pushed(&cluster, "gw-2", "alice", &mut alice).await;
-        cluster.start_node(id).await;
-        cluster.wait_ready().await;
-    }
-    assert_sees(&cluster, "gw-1", "gw-2").await;
-    assert_sees(&cluster, "gw-2", "gw-1").await;
-    assert_pushed(&cluster, "gw-3", "alice", &mut alice).await;
 }
 
 /// Passes streams on to a node. While `garbles` is set, watches get a frame that means nothing.

@@ -74,8 +74,10 @@ impl Example {
             .lines()
             .find(|line| line.starts_with(&format!("cd examples/{language} ")))
             .unwrap();
-        let cluster = Cluster::start(1, 0).await;
-        let (api, checkout) = (cluster.node(1).api(), tempfile::tempdir().unwrap());
+        let mut cluster = Cluster::start(1, 0).await;
+        cluster.start_steady_gateways(1).await;
+        let api = cluster.gateway("gw-1").api();
+        let checkout = tempfile::tempdir().unwrap();
         let sources = format!(
             "--exclude=node_modules --exclude=.venv clients/{language} examples/{language}"
         );
@@ -92,7 +94,7 @@ impl Example {
         let mut shell = Command::new("sh");
         shell.args(["-c", line]).current_dir(&checkout);
         shell.envs([
-            ("SWITCHBOARD_API", &*api),
+            ("SWITCHBOARD_APIS", &*api),
             ("HOST", "127.0.0.1"),
             ("PORT", "0"),
             ("LEASE_MS", &lease),
@@ -125,10 +127,10 @@ impl Example {
         };
         let script = folder.join(self.server).to_str().unwrap().to_owned();
         let lease = scaled(LEASE).as_millis().to_string();
-        let apis = cluster.apis().join(",");
+        let api = cluster.gateway("gw-1").api();
         // The clients of the test read only when they expect a message, so they answer no pings.
         let environment = [
-            ("SWITCHBOARD_API", &*apis),
+            ("SWITCHBOARD_APIS", &*api),
             ("NAME", name),
             ("PORT", "0"),
             ("LEASE_MS", &lease),
@@ -148,7 +150,8 @@ impl Example {
         let Some(folder) = self.packages.folder().await else {
             return;
         };
-        let mut cluster = Cluster::start(3, 1).await;
+        let mut cluster = Cluster::start(3, 0).await;
+        cluster.start_steady_gateways(1).await;
         let (one, two) = (
             self.start(&folder, &cluster, "one").await,
             self.start(&folder, &cluster, "two").await,

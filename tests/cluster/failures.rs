@@ -7,7 +7,7 @@ use axum::http::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, Load, effort, eventually, let_pass, scaled};
+use crate::harness::{Cluster, Load, SYNC, effort, eventually, let_pass, scaled};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_that_is_restarted_at_once_replaces_its_former_self() {
@@ -92,8 +92,8 @@ async fn two_processes_under_one_gateway_id_do_not_fight() {
     let cluster = Cluster::start(1, 1).await;
     let node = cluster.node(1).api();
     let mut client = cluster.connect("gw-1", "there").await;
-    let open = json!({ "gateway": "gw-1", "lease_ms": 60_000 });
-    let answer = cluster.http.post(&node, "/v1/sessions", open.clone()).await;
+    let open = json!({ "gateway": "gw-1", "nonce": "n", "lease_ms": 60_000 });
+    let answer = cluster.http.post(&node, SYNC, open.clone()).await;
     assert_eq!(
         (answer.status, &answer.body["error"]["code"]),
         (409, &json!("conflict"))
@@ -111,10 +111,7 @@ async fn two_processes_under_one_gateway_id_do_not_fight() {
         .await
         .unwrap();
     assert_eq!(ended.status, 204);
-    assert_eq!(
-        cluster.http.post(&node, "/v1/sessions", open).await.status,
-        201
-    );
+    cluster.http.open_session(&node, open).await;
     cluster.gateway("gw-1").thaw();
     client.expect_close(4203).await;
     let mut cluster = cluster;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use axum::http::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Cluster, Disk, Load, eventually};
+use crate::harness::{Answer, Cluster, CustomSession, Disk, Load, SYNC, eventually};
 
 /// Disk reserve of the nodes in these tests: 1 MiB.
 const RESERVE: &[&str] = &["--disk-reserve", "1MiB"];
@@ -26,7 +26,7 @@ async fn write(cluster: &Cluster, name: &str) -> Answer {
         .unwrap()
         .api();
     let open = json!({ "gateway": name, "nonce": "n", "lease_ms": 60_000 });
-    cluster.http.post(&api, "/v1/sessions", open).await
+    cluster.http.post(&api, SYNC, open).await
 }
 
 /// Waits until new writes are refused for lack of space, and returns the message.
@@ -184,7 +184,7 @@ async fn without_space_new_writes_are_refused_and_all_else_goes_on() {
 
     disks(&cluster).iter().for_each(Disk::heal);
     eventually("new writes are taken again", async || {
-        (write(&cluster, "taken").await.status == 201).then_some(())
+        (write(&cluster, "taken").await.status == 200).then_some(())
     })
     .await;
     eventually("nothing is to be warned of", async || {
@@ -367,7 +367,11 @@ async fn a_disk_that_is_filled_by_writes_never_becomes_full() {
     let filler = Filler::start(&cluster).await;
     let message = refused(&cluster).await;
     assert!(message.contains(place.to_str().unwrap()), "{message}");
-    assert!(filler.fill(&cluster).await >= 400, "everything is refused");
+    assert_eq!(
+        filler.fill(&cluster).await["code"],
+        "unavailable",
+        "everything is refused"
+    );
     std::fs::remove_file(&ballast).unwrap();
     load.more(50).await;
     assert!(
@@ -378,21 +382,27 @@ async fn a_disk_that_is_filled_by_writes_never_becomes_full() {
 }
 
 /// Session that fills the disk with large metadata.
-struct Filler(String);
+struct Filler(CustomSession);
 
 impl Filler {
     async fn start(cluster: &Cluster) -> Self {
-        let session = write(cluster, "filler").await.body["session"]
-            .as_str()
-            .unwrap()
-            .to_owned();
-        let filler = Self(session);
-        while filler.fill(cluster).await == 200 {}
+        let api = cluster.nodes.values().next().unwrap().api();
+        let filler = Self(
+            cluster
+                .http
+                .open_session(&api, json!({ "gateway": "filler" }))
+                .await,
+        );
+        // A batch that is only slow says nothing about the disk.
+        while matches!(
+            filler.fill(cluster).await["code"].as_str(),
+            None | Some("timeout")
+        ) {}
         filler
     }
 
-    /// Registers connections with large metadata, and returns the status of the answer.
-    async fn fill(&self, cluster: &Cluster) -> u16 {
+    /// Registers connections with large metadata, and returns the error, if there is one.
+    async fn fill(&self, cluster: &Cluster) -> Value {
         static SERIALS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(1);
         let ops: Vec<Value> = (0..64)
             .map(|_| {
@@ -401,12 +411,7 @@ impl Filler {
                 json!({ "op": "register", "serial": serial, "user": format!("filler-{serial}"), "meta": meta })
             })
             .collect();
-        let path = format!("/v1/sessions/{}/batch", self.0);
         let api = cluster.nodes.values().next().unwrap().api();
-        cluster
-            .http
-            .try_post(&api, &path, &json!({ "ops": ops }))
-            .await
-            .map_or(0, |answer| answer.status)
+        self.0.sync(&api, json!({ "ops": ops })).await.body["error"].take()
     }
 }

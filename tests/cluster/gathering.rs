@@ -6,7 +6,6 @@ use axum::http::{Method, StatusCode};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use switchboard_client::{Client, Error, ErrorCode, Push, PushAnswer, PushOutcome, To};
-use switchboard_test_kit::{RELEASES, released_program};
 use tokio::task::JoinSet;
 
 use crate::harness::{Cluster, Socket, eventually, in_time, patience};
@@ -113,13 +112,10 @@ async fn lone_calls_take_their_own_route_and_concurrent_ones_share_requests() {
 /// Result without the revisions, which advance between two calls.
 fn comparable(result: Result<PushAnswer, Error>) -> String {
     match result {
-        Ok(answer) => format!(
-            "{:?}",
-            PushAnswer {
-                revision: 0,
-                ..answer
-            }
-        ),
+        Ok(mut answer) => {
+            answer.revision = 0;
+            format!("{answer:?}")
+        }
         Err(Error::Offline { .. }) => String::from("offline"),
         Err(error) => format!("{error:?}"),
     }
@@ -321,8 +317,11 @@ async fn unanswered_requests_and_cancelled_calls_hold_up_no_others() {
                 .is_cancelled()
         );
     }
-    let refusal = |n| json!({ "status": 403, "error": { "code": "forbidden", "message": format!("{n}"), "temporary": false } });
-    batch.answer(json!({ "results": numbers.iter().map(refusal).collect::<Vec<_>>() }).to_string());
+    let refusal = |(index, n): (usize, &usize)| {
+        let error = json!({ "code": "forbidden", "message": format!("{n}"), "temporary": false });
+        json!({ "index": index, "status": 403, "error": error }).to_string() + "\n"
+    };
+    batch.answer(numbers.iter().enumerate().map(refusal).collect::<String>());
     let (n, result) = in_time("the last call ends", calls.join_next())
         .await
         .unwrap()
@@ -360,16 +359,6 @@ async fn calls_go_alone_to_an_api_that_takes_one_push_in_a_batch() {
         .await;
     cluster.wait_ready().await;
     expect_fallback(&cluster, &cluster.gateway("gw-1").api(), 413).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_go_alone_to_every_release_before_0_4_0() {
-    for program in RELEASES.into_iter().take(3).filter_map(released_program) {
-        let mut cluster = Cluster::found(1);
-        cluster.program = program;
-        cluster.start_all(&[], 1).await;
-        expect_fallback(&cluster, &cluster.gateway("gw-1").api(), 400).await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

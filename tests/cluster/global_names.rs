@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use switchboard_client::{
-    ChangeKind, Claim, ClaimError, Client, ConnectionFilter, Error, ErrorCode, Loss, OwnedName,
-    Push, To, WatchItem, Worker,
+    Call, ChangeKind, Claim, ClaimError, Client, ConnectionFilter, Error, ErrorCode, Loss,
+    OwnedName, Push, Registry, To, WatchItem,
 };
 
 use crate::harness::{Cluster, LEASE, effort, eventually, in_time, scaled};
@@ -26,14 +26,24 @@ impl Cluster {
         self.client_of(&self.apis())
     }
 
-    async fn worker(&self, name: &str) -> Worker {
-        self.client()
-            .worker(name)
-            .lease(scaled(LEASE))
-            .start()
-            .await
-            .unwrap()
+    /// Registry of a process with this name, at all gateways.
+    fn registry(&self, name: &str) -> Registry {
+        registry_at(&self.gateway_apis(), name)
     }
+
+    fn gateway_apis(&self) -> String {
+        let apis: Vec<_> = self
+            .gateways
+            .values()
+            .map(|gateway| gateway.api())
+            .collect();
+        apis.join(",")
+    }
+}
+
+fn registry_at(apis: &str, name: &str) -> Registry {
+    let builder = Registry::builder(apis).name(name).lease(scaled(LEASE));
+    builder.start().unwrap()
 }
 
 /// Answers messages with the name of the worker, until the name is lost.
@@ -47,10 +57,8 @@ async fn serve(mut name: OwnedName, worker: &str) -> Loss {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_name_is_registered_found_called_and_given_up() {
     let cluster = Cluster::start(1, 2).await;
-    let (one, other) = (
-        cluster.worker("worker-1").await,
-        cluster.worker("worker-2").await,
-    );
+    let one = cluster.registry("worker-1");
+    let other = cluster.registry("worker-2");
     let cart = one.claim("cart/7").await.unwrap();
     let connection = cart.connection().to_owned();
     match other.claim("cart/7").await {
@@ -88,15 +96,20 @@ async fn a_name_is_registered_found_called_and_given_up() {
         })
     ));
     let cart = other.claim("cart/7").await.unwrap();
-    other.stop().await.unwrap();
+    other.close().await;
     assert_eq!(cart.lost().await, Loss::Stopped);
     assert!(!cart.may_serve() && !client.user("cart/7").await.unwrap().online);
+    assert!(matches!(
+        other.claim("cart/8").await,
+        Err(ClaimError::Stopped)
+    ));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metadata_of_a_name_is_changed_by_its_owner_and_by_others() {
     let cluster = Cluster::start(1, 1).await;
-    let (client, worker) = (cluster.client(), cluster.worker("worker-1").await);
+    let client = cluster.client();
+    let worker = cluster.registry("worker-1");
     let cart = worker
         .claim(Claim::new("cart-7").meta(&json!({ "items": 1 })).unwrap())
         .await
@@ -143,8 +156,8 @@ async fn names_are_listed_for_one_worker_and_for_all() {
     let cluster = Cluster::start(1, 1).await;
     let (client, one, other) = (
         cluster.client(),
-        cluster.worker("worker-1").await,
-        cluster.worker("worker-2").await,
+        cluster.registry("worker-1"),
+        cluster.registry("worker-2"),
     );
     let scoped = |name: &str| Claim::new(name).device("carts");
     let _names = [
@@ -166,15 +179,11 @@ async fn names_are_listed_for_one_worker_and_for_all() {
         list(ConnectionFilter::default()).await,
         ["cart-7", "cart-8", "game-1"]
     );
-    let of_one = ConnectionFilter {
-        gateway: Some("worker-1".to_owned()),
-        ..ConnectionFilter::default()
-    };
+    let mut of_one = ConnectionFilter::default();
+    of_one.gateway = Some("worker-1".to_owned());
     assert_eq!(list(of_one).await, ["cart-7", "game-1"]);
-    let carts = ConnectionFilter {
-        device: Some("carts".to_owned()),
-        ..ConnectionFilter::default()
-    };
+    let mut carts = ConnectionFilter::default();
+    carts.device = Some("carts".to_owned());
     assert_eq!(list(carts).await, ["cart-7", "cart-8"]);
     let found = client.users(&["cart-7", "cart-9"]).await.unwrap();
     assert_eq!(
@@ -195,7 +204,8 @@ async fn names_are_listed_for_one_worker_and_for_all() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newcomer_joins_by_snapshot_and_misses_no_change() {
     let cluster = Cluster::start(1, 1).await;
-    let (client, worker) = (cluster.client(), cluster.worker("worker-1").await);
+    let client = cluster.client();
+    let worker = cluster.registry("worker-1");
     let mut names = BTreeMap::new();
     for n in 0..20 {
         let name = format!("name-{n}");
@@ -252,20 +262,12 @@ async fn a_newcomer_joins_by_snapshot_and_misses_no_change() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_registrations_at_the_same_time_have_exactly_one_owner() {
-    let cluster = Cluster::start(3, 0).await;
-    // Each worker speaks to another node.
-    let mut workers = Vec::new();
-    for id in 1..=3 {
-        let client = cluster.client_of(&[cluster.node(id).api()]);
-        workers.push(
-            client
-                .worker(format!("worker-{id}"))
-                .lease(scaled(LEASE))
-                .start()
-                .await
-                .unwrap(),
-        );
-    }
+    let cluster = Cluster::start(3, 3).await;
+    // Each process speaks to another gateway.
+    let workers = [1, 2, 3].map(|n| {
+        let api = cluster.gateway(&format!("gw-{n}")).api();
+        registry_at(&api, &format!("worker-{n}"))
+    });
     let mut wins = [0; 3];
     for round in 0..effort(50, 200) {
         let name = format!("name-{round}");
@@ -285,10 +287,8 @@ async fn two_registrations_at_the_same_time_have_exactly_one_owner() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_newest_claim_gets_a_name_after_its_owner_has_finished() {
     let cluster = Cluster::start(1, 1).await;
-    let (one, other) = (
-        cluster.worker("worker-1").await,
-        cluster.worker("worker-2").await,
-    );
+    let one = cluster.registry("worker-1");
+    let other = cluster.registry("worker-2");
     let first = one.claim("cart-7").await.unwrap();
     let newest = tokio::spawn(async move {
         other
@@ -314,10 +314,8 @@ async fn the_newest_claim_gets_a_name_after_its_owner_has_finished() {
         drop(second);
         loss
     };
-    let disconnect = switchboard_client::Disconnect {
-        reason: Some("moved".to_owned()),
-        ..Default::default()
-    };
+    let mut disconnect = switchboard_client::Disconnect::default();
+    disconnect.reason = Some("moved".to_owned());
     let (loss, answer) = tokio::join!(told, client.disconnect("cart-7", &disconnect));
     assert_eq!(
         loss,
@@ -333,4 +331,48 @@ async fn the_newest_claim_gets_a_name_after_its_owner_has_finished() {
         ),
         (1, &[][..])
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_owner_in_an_app_answers_calls() {
+    let cluster = Cluster::start(1, 1).await;
+    let api = cluster.gateway_apis();
+    let created = cluster.http.post(&api, "/v1/apps", json!({ "id": "shop" }));
+    assert_eq!(created.await.status, 201);
+    cluster.user(&api, "nobody").await;
+
+    let builder = Registry::builder(&api).app("shop").lease(scaled(LEASE));
+    let registry = builder.start().unwrap();
+    let claim = Claim::new("cart-7").accept_calls();
+    let served = tokio::spawn(serve(registry.claim(claim).await.unwrap(), "worker-1"));
+
+    let call = Call::new("who");
+    let answer = registry.client().call(To::User("cart-7"), &call).await;
+    assert_eq!(answer.unwrap().json::<String>().unwrap(), "worker-1");
+    assert!(!cluster.client().user("cart-7").await.unwrap().online);
+    served.abort();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_banned_or_invalid_name_is_refused() {
+    let cluster = Cluster::start(1, 1).await;
+    let client = cluster.client();
+    let registry = cluster.registry("worker-1");
+    let ban = json!({ "reason": "fraud" });
+    client
+        .request("PUT", "/v1/bans/cart-7", &ban)
+        .await
+        .unwrap();
+
+    for (name, expected) in [
+        ("cart-7", ErrorCode::Forbidden),
+        ("", ErrorCode::BadRequest),
+    ] {
+        let refused = in_time("a refusal", registry.claim_when_free(name)).await;
+        assert!(
+            matches!(refused, Err(ClaimError::Refused { code, .. }) if code == expected),
+            "{refused:?}"
+        );
+    }
+    assert_eq!(registry.names(), [""; 0]);
 }

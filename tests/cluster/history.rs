@@ -128,27 +128,16 @@ async fn everybody_tells_where_a_user_was_and_when_it_was_last_seen() {
 async fn what_is_no_longer_retained_is_told_with_where_to_begin() {
     let cluster = Cluster::start_with(1, 1, &["--retain-events", "1000"]).await;
     let (node, gateway) = (cluster.node(1).api(), cluster.gateway("gw-1").api());
-    let opened = cluster
+    let session = cluster
         .http
-        .post(
-            &node,
-            "/v1/sessions",
-            json!({ "gateway": "gw-9", "lease_ms": 60_000 }),
-        )
-        .await
-        .body;
-    let path = format!("/v1/sessions/{}/batch", opened["session"].as_str().unwrap());
+        .open_session(&node, json!({ "gateway": "gw-9" }))
+        .await;
     for batch in 1..=13 {
         let register = |n: u64| json!({ "op": "register", "serial": 100 * batch + n, "user": format!("u-{batch}-{n}") });
         let ops: Vec<Value> = (0..100).map(register).collect();
-        assert_eq!(
-            cluster
-                .http
-                .post(&node, &path, json!({ "seq": batch, "ops": ops }))
-                .await
-                .status,
-            200
-        );
+        session
+            .batch(&node, json!({ "seq": batch, "ops": ops }))
+            .await;
     }
     for api in [&node, &gateway] {
         let refused = cluster.http.get(api, "/v1/watch?from_revision=0").await;

@@ -1,4 +1,4 @@
-//! Installations from `init` and `standalone`, and the growth of one machine to three nodes.
+//! Installations from `init` and `serve`, and the growth of one machine to three nodes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -127,27 +127,24 @@ impl Site {
         .await
     }
 
-    /// Writes the settings of `standalone` on the first machine, and returns their file.
-    fn standalone_file(&self) -> String {
+    /// Writes the settings of `serve` on the first machine, and returns their file.
+    fn serve_file(&self) -> String {
         let (data, clients, api) = (
             json!(self.path("data")),
             self.address(1, 8000),
             self.address(1, 8100),
         );
-        let file = self.scratch.path().join("standalone.toml");
+        let file = self.scratch.path().join("serve.toml");
         let text = format!(
-            "[standalone]\ndata_dir = {data}\nlisten_clients = '{clients}'\nlisten_api = '{api}'\n"
+            "[serve]\ndata_dir = {data}\nlisten_clients = '{clients}'\nlisten_api = '{api}'\n"
         );
         fs::write(&file, text).unwrap();
         file.display().to_string()
     }
 
-    async fn start_standalone(&self) -> Process {
+    async fn start_serve(&self) -> Process {
         let process = self
-            .start(
-                "standalone",
-                &["--config", &self.standalone_file(), "standalone"],
-            )
+            .start("serve", &["--config", &self.serve_file(), "serve"])
             .await;
         Http::default().wait_ready(&process.api()).await;
         process
@@ -162,7 +159,7 @@ impl Site {
         )
     }
 
-    /// Token with the secret of `standalone`.
+    /// Token with the secret of `serve`.
     async fn token(&self, user: &str) -> String {
         let secret = self.path("data/token.secret");
         verb(
@@ -339,19 +336,19 @@ async fn the_files_and_the_steps_of_init_give_a_secured_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn standalone_prints_commands_that_work_and_no_secret() {
+async fn serve_prints_commands_that_work_and_no_secret() {
     let site = Site::new();
-    let file = site.standalone_file();
+    let file = site.serve_file();
     let check = verb(&["config", "check", "--config", &file], &[]).await;
     assert!(
-        check.out.contains("standalone: ok") && !PathBuf::from(site.path("data")).exists(),
+        check.out.contains("serve: ok") && !PathBuf::from(site.path("data")).exists(),
         "{check:?}"
     );
 
     let log = site.scratch.path().join("log");
     let mut command = Command::new(PROGRAM);
     command
-        .args(["standalone", "--config", &file])
+        .args(["serve", "--config", &file])
         .env("SWITCHBOARD_LOG", "debug")
         .stdout(Stdio::piped());
     let mut process = command
@@ -363,7 +360,7 @@ async fn standalone_prints_commands_that_work_and_no_secret() {
         BufReader::new(process.stdout.take().unwrap()).lines(),
         String::new(),
     );
-    while !said.contains(r#""role":"standalone""#) {
+    while !said.contains(r#""role":"serve""#) {
         said += &in_time("a line", lines.next_line())
             .await
             .unwrap()
@@ -388,7 +385,7 @@ async fn standalone_prints_commands_that_work_and_no_secret() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wait_for_standalone_may_begin_before_its_key_exists() {
+async fn a_wait_for_serve_may_begin_before_its_key_exists() {
     let site = Site::new();
     let (api, key) = (site.address(1, 8100), site.path("data/first.key"));
     let wait = async |limit| {
@@ -414,15 +411,15 @@ async fn a_wait_for_standalone_may_begin_before_its_key_exists() {
             late.code == 5 && late.err.contains("first.key has not appeared"),
             "{late:?}"
         );
-        site.start_standalone().await
+        site.start_serve().await
     });
     assert_eq!(waited.code, 0, "{waited:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn standalone_keeps_its_state_through_a_crash_a_reload_and_a_stop() {
+async fn serve_keeps_its_state_through_a_crash_a_reload_and_a_stop() {
     let site = Site::new();
-    let mut process = site.start_standalone().await;
+    let mut process = site.start_serve().await;
     let (api, admin) = (process.api(), site.admin("data"));
     assert_secured(&process, &api).await;
     let (state, secrets) = (
@@ -469,16 +466,16 @@ async fn standalone_keeps_its_state_through_a_crash_a_reload_and_a_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn standalone_grows_to_three_nodes_that_outlive_the_first_machine() {
+async fn serve_grows_to_three_nodes_that_outlive_the_first_machine() {
     let site = Site::new();
-    let mut standalone = site.start_standalone().await;
+    let mut alone = site.start_serve().await;
     let admin = site.admin("data");
-    let state = State::create(&admin, &standalone.api()).await;
+    let state = State::create(&admin, &alone.api()).await;
     let rule = json!({ "topics": ["news"] });
     admin
         .send(
             Method::PUT,
-            &standalone.api(),
+            &alone.api(),
             "/v1/message-rules/news",
             &[],
             Some(&rule),
@@ -491,16 +488,16 @@ async fn standalone_grows_to_three_nodes_that_outlive_the_first_machine() {
             .await
             .body
     };
-    let since = push(&standalone.api()).await["position"]
+    let since = push(&alone.api()).await["position"]
         .as_str()
         .unwrap()
         .to_owned();
-    push(&standalone.api()).await;
+    push(&alone.api()).await;
     // The key of the steps for one machine.
     assert_eq!(
         admin
             .post(
-                &standalone.api(),
+                &alone.api(),
                 "/v1/keys",
                 json!({ "name": "shop", "roles": ["read"] })
             )
@@ -530,8 +527,8 @@ async fn standalone_grows_to_three_nodes_that_outlive_the_first_machine() {
         site.start_from_file("directory", 7202).await,
         site.start_from_file("directory", 7203).await,
     ];
-    standalone.terminate();
-    assert_eq!(standalone.ended().await, 0);
+    alone.terminate();
+    assert_eq!(alone.ended().await, 0);
     let mut first = site.start_from_file("directory", 7201).await;
     let gateway = site.start_from_file("gateway", 8202).await;
     for node in &others {
@@ -566,12 +563,12 @@ async fn standalone_grows_to_three_nodes_that_outlive_the_first_machine() {
 
     first.kill();
     state.assert_works(&site, &gateway, "bob").await;
-    assert_eq!(standalone.run_again().await, 1);
+    assert_eq!(alone.run_again().await, 1);
     assert!(
-        standalone
+        alone
             .log()
             .contains("belongs to a cluster of 3 directory nodes"),
         "{}",
-        standalone.log()
+        alone.log()
     );
 }

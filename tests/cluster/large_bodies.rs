@@ -263,29 +263,21 @@ async fn every_field_of_every_route_takes_at_most_eight_times_its_size() {
         201
     );
     // Each restart of the node gives the session a whole lease.
-    let opened = cluster
+    let session = cluster
         .http
-        .post(
+        .open_session(&api, json!({ "gateway": "g" }))
+        .await;
+    session
+        .apply(
             &api,
-            "/v1/sessions",
-            json!({ "gateway": "g", "lease_ms": 60_000 }),
+            json!([{ "op": "register", "serial": 1, "user": "1" }]),
         )
         .await;
-    let session = opened.body["session"].as_str().unwrap();
-    let ops = json!({ "seq": 1, "ops": [{ "op": "register", "serial": 1, "user": "1" }] });
-    assert_eq!(
-        cluster
-            .http
-            .post(&api, &format!("/v1/sessions/{session}/batch"), ops)
-            .await
-            .status,
-        200
-    );
     let user = cluster.http.get(&api, "/v1/users/1").await.body;
     let connection = user["connections"][0]["id"].as_str().unwrap();
     let routes = operations(
         &cluster.http.get(&api, "/v1/openapi.json").await.body,
-        session,
+        &session.id,
         connection,
     );
     assert!(

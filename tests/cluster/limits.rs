@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tokio_tungstenite::tungstenite::{Error, Message};
 
 use crate::harness::{
-    Answer, Cluster, Socket, connect_from, eventually, in_time, pause, while_they_stay,
+    Answer, Cluster, SYNC, Socket, connect_from, eventually, in_time, pause, while_they_stay,
 };
 
 /// Source address of the misbehaving clients.
@@ -47,21 +47,14 @@ fn told(answer: &Answer) -> (u16, String, bool, bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[expect(clippy::too_many_lines, reason = "a list of cases")]
 async fn what_services_ask_beyond_a_limit_is_refused_as_documented_and_counted() {
     let limits = "--push-bytes-max 2KiB --push-items-max 2 --lookup-users-max 2 --batch-ops-max 3 --watches-max 1 --header-bytes-max 4KiB";
     let cluster = Cluster::start_with(1, 0, &limits.split(' ').collect::<Vec<_>>()).await;
     let api = cluster.node(1).api();
-    let opened = cluster
+    let session = cluster
         .http
-        .post(
-            &api,
-            "/v1/sessions",
-            json!({ "gateway": "gw-9", "lease_ms": 60_000 }),
-        )
-        .await
-        .body;
-    let batch = format!("/v1/sessions/{}/batch", opened["session"].as_str().unwrap());
+        .open_session(&api, json!({ "gateway": "gw-9" }))
+        .await;
     let (long, push) = ("x".repeat(256), json!({ "user": "a", "data": 1 }));
     let ops: Vec<Value> = (1..=4)
         .map(|serial| json!({ "op": "unregister", "serial": serial }))
@@ -106,8 +99,8 @@ async fn what_services_ask_beyond_a_limit_is_refused_as_documented_and_counted()
         ),
         (
             "batch_ops_max",
-            batch.clone(),
-            json!({ "ops": ops }),
+            SYNC.into(),
+            session.request(json!({ "ops": ops })),
             (413, "too_large", false),
         ),
         (
@@ -148,17 +141,8 @@ async fn what_services_ask_beyond_a_limit_is_refused_as_documented_and_counted()
         .http
         .post(&api, "/v1/users:lookup", json!({ "users": ["a", "b"] }))
         .await;
-    assert_eq!(
-        (
-            served.status,
-            cluster
-                .http
-                .post(&api, &batch, json!({ "ops": ops[..3] }))
-                .await
-                .status
-        ),
-        (200, 200)
-    );
+    assert_eq!(served.status, 200);
+    session.apply(&api, json!(ops[..3])).await;
 }
 
 /// Tries a third connection of a user that may have two, a fourth of an address that may have

@@ -3,10 +3,10 @@
 use std::fs;
 
 use serde_json::json;
-use switchboard_client::wire::peer::{Failure, WatchFrame, WatchFrom, Who};
-use switchboard_client::wire::request::DirectoryRequest;
-use switchboard_client::{Directory, Settings};
+use switchboard_peer::{Directory, Settings};
 use switchboard_test_kit::{Authority, TlsClient, released_program};
+use switchboard_wire::peer::{Failure, WatchFrame, WatchFrom, Who};
+use switchboard_wire::request::DirectoryRequest;
 
 use crate::harness::{Answer, Cluster, Http, Load, PROGRAM, Process, eventually};
 
@@ -102,7 +102,7 @@ async fn wait_for_output(cluster: &Cluster, api: &str, words: &[&str], code: i32
 /// Client of the peer listener of one node.
 fn peer_client(cluster: &Cluster, id: u64) -> Directory {
     Directory::new(Settings {
-        cluster: switchboard_client::wire::peer::DEFAULT_CLUSTER.to_owned(),
+        cluster: switchboard_wire::peer::DEFAULT_CLUSTER.to_owned(),
         name: "a test".to_owned(),
         nodes: vec![cluster.peer(id)],
     })
@@ -143,7 +143,7 @@ async fn a_loading_node_tells_its_progress_and_serves_nothing() {
     );
 
     let frame = eventually("the node answers a watch", async || {
-        let watch = peer_client(&cluster, 3).watch(WatchFrom::Snapshot).await;
+        let watch = peer_client(&cluster, 3).watch(WatchFrom::Sessions).await;
         watch.ok()?.next().await.ok()
     })
     .await;
@@ -221,7 +221,7 @@ async fn a_loading_node_makes_a_majority_with_the_leader_and_with_its_successor(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_loading_node_makes_a_majority_with_a_released_leader() {
-    let Some(released) = released_program("bd4421c0") else {
+    let Some(released) = released_program() else {
         return;
     };
     let mut cluster = Cluster::on_failing_disks(3);
@@ -372,21 +372,17 @@ async fn a_signal_ends_a_node_that_waits_for_its_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn standalone_tells_the_progress_of_its_node() {
+async fn serve_tells_the_progress_of_its_node() {
     let site = Cluster::found(1);
     let disk = site.disk(1);
     let arguments = [
-        String::from("standalone"),
+        String::from("serve"),
         format!("--data-dir={}", site.data_dir(1).display()),
         format!("--listen-api={}:8100", site.ip(1)),
         format!("--listen-clients={}:8000", site.ip(1)),
     ];
-    let mut process = Process::start_in(
-        &arguments,
-        &site.file("standalone.log"),
-        &disk.environment(),
-    )
-    .await;
+    let mut process =
+        Process::start_in(&arguments, &site.file("serve.log"), &disk.environment()).await;
     let api = process.api();
     let key = fs::read_to_string(site.data_dir(1).join("first.key")).unwrap();
     let http = site.http.with_key(key.trim());
@@ -420,17 +416,12 @@ async fn a_few_entries_with_many_changes_cause_one_snapshot() {
     let api = cluster.node(1).api();
     let http = &cluster.http;
 
-    let open = json!({ "gateway": "busy", "nonce": "n", "lease_ms": 60_000 });
-    let opened = http.post(&api, "/v1/sessions", open).await.body;
-    let path = format!("/v1/sessions/{}/batch", opened["session"].as_str().unwrap());
+    let session = http.open_session(&api, json!({ "gateway": "busy" })).await;
     for seq in 1..=30 {
         let ops: Vec<_> = (seq * 1000..(seq + 1) * 1000)
             .map(|serial| json!({ "op": "register", "serial": serial, "user": format!("u{serial}") }))
             .collect();
-        let answer = http
-            .post(&api, &path, json!({ "seq": seq, "ops": ops }))
-            .await;
-        assert_eq!(answer.status, 200, "{}", answer.body);
+        session.batch(&api, json!({ "seq": seq, "ops": ops })).await;
     }
 
     let snapshots = eventually("the node takes a snapshot", async || {

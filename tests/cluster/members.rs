@@ -4,9 +4,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use switchboard::client::{Directory, Settings};
-use switchboard::directory::{Batch, GatewayAddresses, Op, OpenSession, Policy, Register};
-use switchboard::wire::peer::{Answer, RequestBody, WatchFrame, WatchFrom};
+use switchboard_directory::{Batch, GatewayAddresses, Op, OpenSession, Policy, Register};
+use switchboard_peer::{Directory, Settings};
+use switchboard_wire::peer::{Answer, WatchFrame, WatchFrom};
+use switchboard_wire::request::DirectoryRequest;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -121,7 +122,7 @@ async fn a_removed_node_ends_its_watches_refuses_everything_and_does_not_start_a
         nodes: vec![cluster.peer(3)],
     };
     let mut watch = Directory::new(watched)
-        .watch(WatchFrom::Snapshot)
+        .watch(WatchFrom::Sessions)
         .await
         .unwrap();
     let mut feed = cluster
@@ -219,15 +220,10 @@ async fn learners_serve_reads_watches_and_gateways() {
         (&json!("connection.opened"), &json!("bob"))
     );
     // The learner forwards writes and shows the members.
-    let opened = cluster
+    cluster
         .http
-        .post(
-            &learner,
-            "/v1/sessions",
-            json!({ "gateway": "own", "lease_ms": 60_000 }),
-        )
+        .open_session(&learner, json!({ "gateway": "own" }))
         .await;
-    assert_eq!(opened.status, 201, "{}", opened.body);
     let roles = [(1, "voter".to_owned()), (2, "learner".to_owned())];
     assert_eq!(members(&cluster, &learner).await, roles);
     assert_eq!(
@@ -298,7 +294,7 @@ async fn register(directory: Directory, caller: usize, answered: Arc<Mutex<Vec<I
         addresses: GatewayAddresses::default(),
     };
     let opened = directory
-        .ask(RequestBody::OpenSession(open), patience())
+        .ask(DirectoryRequest::OpenSession(open), patience())
         .await;
     let Ok(Answer::Opened { epoch, .. }) = opened else {
         panic!("{opened:?}")
@@ -320,7 +316,9 @@ async fn register(directory: Directory, caller: usize, answered: Arc<Mutex<Vec<I
             seq: Some(seq),
             ops: vec![Op::Register(register)],
         };
-        let answer = directory.ask(RequestBody::Batch(batch), patience()).await;
+        let answer = directory
+            .ask(DirectoryRequest::Batch(batch), patience())
+            .await;
         assert!(matches!(answer, Ok(Answer::Batch(Ok(_)))), "{answer:?}");
         answered.lock().unwrap().push(Instant::now());
     }

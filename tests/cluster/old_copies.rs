@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use axum::http::Method;
 use serde_json::json;
-use switchboard_test_kit::{RELEASES, released_program};
+use switchboard_test_kit::released_program;
 
 use crate::discovery::{all_vote, kill, lose_volume, start, start_all, waits_because};
 use crate::harness::{Cluster, eventually};
@@ -93,7 +93,7 @@ async fn a_copy_from_the_time_of_one_node_asks_for_an_empty_directory() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_asks_for_an_empty_directory_beside_nodes_of_a_release() {
-    let Some(released) = released_program("ab09c496") else {
+    let Some(released) = released_program() else {
         return;
     };
     asks_for_an_empty_directory(Some(released)).await;
@@ -163,26 +163,17 @@ async fn a_copy_that_leads_with_its_old_list_ends_when_the_cluster_reaches_it() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_numbered_copy_asks_its_peers_also_those_of_the_first_release() {
-    let Some(released) = released_program(RELEASES[0]) else {
-        return;
-    };
+async fn a_numbered_copy_asks_its_peers() {
     let mut cluster = Cluster::found(1);
-    let own = std::mem::replace(&mut cluster.program, released);
     cluster.start_node(1).await;
     keep_copy(&mut cluster).await;
     cluster.start_node(1).await;
     for id in [2, 3] {
         cluster.join(id, "voter").await;
     }
+
     put_back(&mut cluster);
     kill(&mut cluster, 3);
-    cluster.program = own;
     cluster.start_node_of(1, 1..=3, &[]).await;
-    waits_because(
-        &cluster,
-        1,
-        &format!("{} holds this cluster with later members", cluster.peer(2)),
-    )
-    .await;
+    waits_because(&cluster, 1, REMEDY).await;
 }

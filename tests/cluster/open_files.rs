@@ -29,7 +29,7 @@ pub fn limited(files: usize) -> Vec<String> {
 /// Cluster whose processes have started with [`FILES`].
 async fn start() -> Cluster {
     // The test has the other end of each socket.
-    switchboard::net::raise_open_files_limit();
+    switchboard_runtime::net::raise_open_files_limit();
 
     let mut cluster = Cluster::start(1, 0).await;
     cluster.start_steady_gateways(1).await;
@@ -158,8 +158,8 @@ async fn config_check_names_every_lowered_limit_of_every_role() {
         &cluster.gateway_ip("gw-1"),
         &[cluster.peer(1)],
     );
-    let standalone = vec![
-        String::from("standalone"),
+    let serve = vec![
+        String::from("serve"),
         format!("--data-dir={}", cluster.file("data").display()),
     ];
     let of_api = ["(--api-connections-max)", "open calls", "(--watches-max)"];
@@ -179,7 +179,7 @@ async fn config_check_names_every_lowered_limit_of_every_role() {
             Some("--api-connections-max=40000"),
             &["512 API connections, not 40000"],
         ),
-        (standalone, None, &all),
+        (serve, None, &all),
         (vec![String::from("dev")], None, &all),
     ] {
         let prefix = limited(FILES);

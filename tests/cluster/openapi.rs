@@ -9,7 +9,6 @@ mod sdk_driver;
 
 use std::time::Duration;
 
-use axum::http::Method;
 use axum::{Json, Router};
 use serde_json::{Value, json};
 use switchboard_test_kit::installed;
@@ -19,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::interval;
 
 use crate::harness::packages::{NODE_LIBRARIES, PYTHON_LIBRARIES, project_file, run, run_program};
-use crate::harness::{Cluster, Follower, Http};
+use crate::harness::{Cluster, Follower};
 
 /// Environment variable with the number of requests to each API. 10,000 take some minutes.
 const CASES: &str = "SWITCHBOARD_OPENAPI_CASES";
@@ -80,33 +79,20 @@ async fn receiver() -> String {
 async fn register(cluster: &Cluster, receiver: &str) -> JoinSet<()> {
     let api = cluster.apis().remove(0);
     let open = json!({ "gateway": "gw-9", "lease_ms": 60_000, "deliver_url": format!("http://{receiver}/") });
-    let session = cluster.http.post(&api, "/v1/sessions", open).await.body;
+    let session = cluster.http.open_session(&api, open).await;
     let ops = json!([
         { "op": "register", "serial": 1, "user": "alice", "device": "web", "meta": { "page": 1 } },
         { "op": "join", "topics": ["room:7"] },
     ]);
-    let [batch, renew] = ["batch", "renew"].map(|verb| {
-        format!(
-            "/v1/sessions/{}/{verb}",
-            session["session"].as_str().unwrap()
-        )
-    });
-    let registered = cluster
-        .http
-        .post(&api, &batch, json!({ "seq": 1, "ops": ops }))
-        .await;
-    assert_eq!(
-        registered.body["results"][0]["ok"], true,
-        "{}",
-        registered.body
-    );
+    let registered = session.batch(&api, json!({ "seq": 1, "ops": ops })).await;
+    assert_eq!(registered["results"][0]["ok"], true, "{registered}");
     let mut renewer = JoinSet::new();
     renewer.spawn(async move {
-        let (http, mut turns) = (Http::default(), interval(Duration::from_secs(5)));
+        let mut turns = interval(Duration::from_secs(5));
         loop {
             turns.tick().await;
             // A generated request may have ended the session.
-            let _ = http.send(Method::PUT, &api, &renew, &[], None).await;
+            session.renew(&api).await;
         }
     });
     renewer

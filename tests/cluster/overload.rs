@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval};
 
-use crate::harness::{Cluster, Http, Load, Socket, let_pass, pause};
+use crate::harness::{Cluster, CustomSession, Http, Load, SYNC, Socket, let_pass, pause};
 use crate::soak::{settled, upheavals};
 
 /// Ten leases of 3 s.
@@ -46,16 +46,13 @@ async fn flood(api: String, name: String, stop: Arc<AtomicBool>, flood: Arc<Floo
     // A long lease, because this session is not under test.
     let open = json!({ "gateway": name, "nonce": "n", "lease_ms": 60_000 });
     let session = loop {
-        let opened = http.try_post(&api, "/v1/sessions", &open).await;
-        if let Some(session) =
-            opened.and_then(|answer| answer.body["session"].as_str().map(str::to_owned))
-        {
-            break session;
+        let opened = http.try_post(&api, SYNC, &open).await;
+        if let Some(opened) = opened.filter(|answer| answer.status == 200) {
+            break CustomSession::new(&http, open, &opened.body);
         }
         assert!(!stop.load(Relaxed), "{name} has no session in all the time");
         pause().await;
     };
-    let path = format!("/v1/sessions/{session}/batch");
     let mut first = 1;
     while !stop.load(Relaxed) {
         let registers = (first..first + BATCH)
@@ -64,11 +61,12 @@ async fn flood(api: String, name: String, stop: Arc<AtomicBool>, flood: Arc<Floo
             (first..first + BATCH).map(|serial| json!({ "op": "unregister", "serial": serial }));
         let ops: Vec<Value> = registers.chain(unregisters).collect();
         first += BATCH;
-        let Some(answer) = http.try_post(&api, &path, &json!({ "ops": ops })).await else {
+        let batch = session.request(json!({ "ops": ops }));
+        let Some(answer) = http.try_post(&api, SYNC, &batch).await else {
             pause().await;
             continue;
         };
-        if answer.status == 200 {
+        if answer.status == 200 && answer.body["error"].is_null() {
             flood.done.fetch_add(1, Relaxed);
         } else {
             assert_eq!(

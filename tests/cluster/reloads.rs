@@ -7,7 +7,7 @@ use axum::http::HeaderMap;
 use axum::routing::post;
 use rcgen::KeyPair;
 use serde_json::json;
-use switchboard::signature::Signer;
+use switchboard_runtime::signature::Signer;
 use tokio::sync::mpsc;
 
 use crate::harness::{Cluster, Process, Socket, eventually, in_time};

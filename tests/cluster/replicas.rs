@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, CustomSession, eventually};
 
 const USERS: [&str; 5] = ["ann", "ben", "cleo", "dan", "eli"];
 
@@ -210,28 +210,16 @@ async fn without_a_quorum_who_is_not_held_is_unknown_and_never_offline() {
     .await;
 }
 
-/// Session of a custom gateway, as the path of its batches.
-async fn open_session(cluster: &Cluster) -> String {
-    let body = json!({ "gateway": "custom", "lease_ms": 60_000 });
-    let opened = cluster
-        .http
-        .post(&cluster.node(1).api(), "/v1/sessions", body)
-        .await;
-    format!(
-        "/v1/sessions/{}/batch",
-        opened.body["session"].as_str().unwrap()
-    )
-}
-
 /// Registers the user `u<n>` for each number.
-async fn register(cluster: &Cluster, session: &str, numbers: std::ops::Range<u64>, meta: &str) {
+async fn register(
+    cluster: &Cluster,
+    session: &CustomSession,
+    numbers: std::ops::Range<u64>,
+    meta: &str,
+) {
     let op = |n| json!({ "op": "register", "serial": n + 1, "user": format!("u{n}"), "meta": { "x": meta } });
     for ops in numbers.map(op).collect::<Vec<_>>().chunks(64) {
-        let answer = cluster
-            .http
-            .post(&cluster.node(1).api(), session, json!({ "ops": ops }))
-            .await;
-        assert_eq!(answer.status, 200, "{}", answer.body);
+        session.apply(&cluster.node(1).api(), json!(ops)).await;
     }
 }
 
@@ -240,7 +228,12 @@ async fn a_new_gateway_knows_every_user_while_it_loads_many_pages_of_large_conne
     const BEFORE: u64 = 2000;
     const MEANWHILE: u64 = 50;
     let mut cluster = Cluster::start(1, 0).await;
-    let (session, meta) = (open_session(&cluster).await, "x".repeat(4000));
+    let open = json!({ "gateway": "custom" });
+    let session = cluster
+        .http
+        .open_session(&cluster.node(1).api(), open)
+        .await;
+    let meta = "x".repeat(4000);
     register(&cluster, &session, 0..BEFORE, &meta).await;
     cluster.start_gateway("gw-1").await;
     cluster.wait_ready().await;

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use axum::http::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Socket, eventually};
+use crate::harness::{Cluster, CustomSession, Socket, eventually};
 
 /// Lower than every revision of a restored cluster, and higher than every revision of its origin.
 const BETWEEN: u64 = 1 << 39;
@@ -28,31 +28,25 @@ async fn rebound(socket: &mut Socket) -> Value {
 }
 
 /// Asserts that every process refuses the old session, connection and revision.
-async fn assert_old_is_gone(cluster: &Cluster, session: &str, connection: &str, revision: u64) {
+async fn assert_old_is_gone(
+    cluster: &Cluster,
+    session: &CustomSession,
+    connection: &str,
+    revision: u64,
+) {
     for api in cluster.apis() {
-        let renew = format!("/v1/sessions/{session}/renew");
-        let renewed = cluster
-            .http
-            .send(Method::PUT, &api, &renew, ALL, Some(&json!({})))
-            .await
-            .unwrap();
-        assert_eq!(
-            (renewed.status, &renewed.body["error"]["code"]),
-            (410, &json!("gone")),
-            "{}",
-            renewed.body
-        );
         let ops = json!({ "ops": [{ "op": "register", "serial": 900, "user": "ghost" }] });
-        let batch = cluster
+        let synced = session.sync(&api, ops).await.body;
+        assert_eq!(synced["results"], json!([]), "{synced}");
+        let next = synced["session"].as_str().unwrap();
+        assert_ne!(next, session.id);
+        let path = format!("/v1/sessions/{next}");
+        let ended = cluster
             .http
-            .post(&api, &format!("/v1/sessions/{session}/batch"), ops)
+            .send(Method::DELETE, &api, &path, ALL, None)
             .await;
-        assert_eq!(
-            (batch.status, &batch.body["error"]["code"]),
-            (412, &json!("fenced")),
-            "{}",
-            batch.body
-        );
+        assert_eq!(ended.unwrap().status, 204);
+
         let pushed = cluster
             .http
             .post(
@@ -85,19 +79,14 @@ async fn assert_old_is_gone(cluster: &Cluster, session: &str, connection: &str, 
     }
 }
 
-async fn open_session(cluster: &Cluster) -> (String, String, u64) {
+async fn open_session(cluster: &Cluster) -> (CustomSession, String, u64) {
     let api = cluster.node(1).api();
-    let open = json!({ "gateway": "own", "nonce": "n", "lease_ms": 60_000 });
-    let session = cluster.http.post(&api, "/v1/sessions", open).await.body["session"]
-        .as_str()
-        .unwrap()
-        .to_owned();
-    let ops = json!({ "seq": 1, "ops": [{ "op": "register", "serial": 1, "user": "service" }] });
-    let done = cluster
+    let session = cluster
         .http
-        .post(&api, &format!("/v1/sessions/{session}/batch"), ops)
-        .await
-        .body;
+        .open_session(&api, json!({ "gateway": "own" }))
+        .await;
+    let ops = json!({ "seq": 1, "ops": [{ "op": "register", "serial": 1, "user": "service" }] });
+    let done = session.batch(&api, ops).await;
     let connection = done["results"][0]["connection"]
         .as_str()
         .unwrap()

@@ -29,6 +29,7 @@ const OF_THE_SERVER: [&str; 14] = [
 
 /// Maximum packages that a user of the SDK has to build, with the SDK itself.
 const PACKAGES_MAX: usize = 70;
+const PACKAGES_WITH_REGISTRY_MAX: usize = 90;
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -41,11 +42,11 @@ struct Outside {
 
 impl Outside {
     /// Creates the package. `source` says where the SDK is.
-    fn create(source: &str) -> Self {
+    fn create(source: &str, features: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let manifest = format!(
             "[package]\nname = \"outside\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[dependencies]\n\
-             switchboard-client = {{ {source} }}\nserde_json = \"1\"\n\
+             switchboard-client = {{ {source}, features = {features:?} }}\nserde_json = \"1\"\n\
              tokio = {{ version = \"1\", features = [\"macros\", \"rt-multi-thread\"] }}\n\n\
              [profile.dev]\ndebug = false\nincremental = false\n"
         );
@@ -58,7 +59,7 @@ impl Outside {
             .split("```rust\n")
             .skip(1)
             .map(|rest| rest.split_once("```").unwrap().0);
-        for (name, program) in ["push", "call", "watch", "worker"].into_iter().zip(blocks) {
+        for (name, program) in ["push", "call", "watch", "owner"].into_iter().zip(blocks) {
             std::fs::write(programs.join(format!("{name}.rs")), program).unwrap();
         }
         Self { folder }
@@ -78,7 +79,7 @@ impl Outside {
     }
 
     /// Builds some of the programs without a network, and checks which packages that takes.
-    fn build(&self, programs: &[&str], home: Option<&Path>) {
+    fn build(&self, programs: &[&str], packages_max: usize, home: Option<&Path>) {
         let built = self.cargo(&[&["build", "--offline"], programs].concat(), home);
         assert!(
             built.status.success(),
@@ -108,7 +109,7 @@ impl Outside {
         assert_eq!(of_server.collect::<Vec<_>>(), [&""; 0], "{tree}");
         println!("{} packages", packages.len());
         assert!(
-            packages.len() <= PACKAGES_MAX,
+            packages.len() <= packages_max,
             "{} packages: {packages:?}",
             packages.len()
         );
@@ -152,21 +153,21 @@ fn cargo_home(folder: &Path) -> Option<PathBuf> {
 }
 
 /// Program of the manual. Dropping it kills the process.
-struct Worker(Child);
+struct Owner(Child);
 
-impl Worker {
+impl Owner {
     fn start(api: &str, name: &str) -> Self {
-        let mut program = Command::new(target().join("debug/worker"));
+        let mut program = Command::new(target().join("debug/owner"));
         program
             .env("SWITCHBOARD_API", api)
-            .env("WORKER", name)
+            .env("OWNER", name)
             .stdin(Stdio::null())
             .stdout(Stdio::null());
         Self(program.spawn().unwrap())
     }
 }
 
-impl Drop for Worker {
+impl Drop for Owner {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -176,25 +177,28 @@ impl Drop for Worker {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "compiles the SDK and its dependencies again: .ci/full sdk"]
 async fn the_sdk_works_in_a_package_outside_of_this_project() {
-    Outside::create(&format!("path = {:?}", root().join("src/client"))).build(&["--bins"], None);
+    let source = format!("path = {:?}", root().join("src/client"));
+    let without_registry = ["--bin", "push", "--bin", "call", "--bin", "watch"];
+    Outside::create(&source, &[]).build(&without_registry, PACKAGES_MAX, None);
+    Outside::create(&source, &["registry"]).build(&["--bins"], PACKAGES_WITH_REGISTRY_MAX, None);
 
-    // The worker uses the shortest possible lease, which allows no scaled timeouts.
+    // The owner uses the shortest possible lease, which allows no scaled timeouts.
     let mut cluster = Cluster::found(1).with_defaults();
-    cluster.start_all(&[], 0).await;
-    let api = cluster.node(1).api();
+    cluster.start_all(&[], 1).await;
+    let api = cluster.gateway("gw-1").api();
     let add = async |item: &str| {
         let body = json!({ "data": item, "ack": "client" });
         let answer = cluster.http.post(&api, "/v1/users/cart-7/push", body).await;
         let result = &answer.body["results"][0];
         (result["status"] == "acked").then(|| (result["gateway"].clone(), result["reply"].clone()))
     };
-    let first = Worker::start(&api, "one");
-    let answer = eventually("the first worker owns the cart", async || {
+    let first = Owner::start(&api, "one");
+    let answer = eventually("the first process owns the cart", async || {
         add("apples").await
     })
     .await;
     assert_eq!(answer, (json!("one"), json!(["apples"])));
-    let _second = Worker::start(&api, "two");
+    let _second = Owner::start(&api, "two");
     assert_eq!(
         add("pears").await,
         Some((json!("one"), json!(["apples", "pears"])))
@@ -239,7 +243,7 @@ fn the_sdk_is_built_from_a_git_url_without_a_network() {
     );
 
     let home = cargo_home(folder.path()).unwrap();
-    let outside = Outside::create(&format!("git = \"file://{}\"", repository.display()));
+    let outside = Outside::create(&format!("git = \"file://{}\"", repository.display()), &[]);
     // Cargo fetches no repository, not even a local one, when it is offline. So it does that first,
     // with an empty folder in place of the registry, where it then finds no packages.
     let empty = folder.path().join("empty");
@@ -256,5 +260,5 @@ fn the_sdk_is_built_from_a_git_url_without_a_network() {
         !outside.cargo(&fetch, Some(&home)).status.success(),
         "there are no packages"
     );
-    outside.build(&["--bin", "push"], Some(&home));
+    outside.build(&["--bin", "push"], PACKAGES_MAX, Some(&home));
 }

@@ -6,22 +6,9 @@ use axum::{Json, Router};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use crate::harness::{Answer, Cluster, eventually, in_time};
+use crate::harness::{Answer, Cluster, SYNC, eventually, in_time};
 
 impl Cluster {
-    async fn open_session(&self, api: &str, body: Value) -> String {
-        let answer = self.http.post(api, "/v1/sessions", body).await;
-        assert_eq!(answer.status, 201, "{}", answer.body);
-        answer.body["session"].as_str().unwrap().to_owned()
-    }
-
-    async fn put(&self, api: &str, path: &str) -> Answer {
-        self.http
-            .send(Method::PUT, api, path, &[], Some(&json!({})))
-            .await
-            .unwrap()
-    }
-
     async fn delete(&self, api: &str, path: &str) -> Answer {
         self.http
             .send(Method::DELETE, api, path, &[], None)
@@ -31,33 +18,20 @@ impl Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[expect(clippy::too_many_lines, reason = "one scenario")]
 async fn a_program_of_ones_own_holds_connections_through_any_node() {
     let cluster = Cluster::start(3, 1).await;
     let (follower, gateway) = (
         cluster.node(cluster.follower().await).api(),
         cluster.gateway("gw-1").api(),
     );
-    let opened = cluster
+    let session = cluster
         .http
-        .post(
-            &follower,
-            "/v1/sessions",
-            json!({ "gateway": "gw-9", "lease_ms": 60_000 }),
-        )
+        .open_session(&follower, json!({ "gateway": "gw-9" }))
         .await;
-    assert_eq!(opened.status, 201, "{}", opened.body);
-    let session = opened.body["session"].as_str().unwrap().to_owned();
-    let epoch = opened.body["epoch"].as_u64().unwrap();
-    assert_eq!(session, format!("s-{epoch}"));
-    assert_eq!(
-        (&opened.body["serve_ms"], &opened.body["renew_every_ms"]),
-        (&json!(48_000), &json!(12_000))
-    );
+    let epoch = session.epoch();
 
     // The batch is sent through a gateway, and its operations are executed in order, each with its
     // own result.
-    let path = format!("/v1/sessions/{session}/batch");
     let batch = json!({ "seq": 1, "ops": [
         { "op": "register", "serial": 7, "user": "zoe", "device": "car", "meta": { "v": 1 } },
         { "op": "register", "serial": 8, "user": "zoe" },
@@ -67,11 +41,10 @@ async fn a_program_of_ones_own_holds_connections_through_any_node() {
         { "op": "unregister", "serial": 8 },
         { "op": "register", "serial": 8, "user": "again" },
     ]});
-    let first = cluster.http.post(&gateway, &path, batch.clone()).await;
-    assert_eq!(first.status, 200, "{}", first.body);
-    let results = first.body["results"].as_array().unwrap();
+    let first = session.batch(&gateway, batch.clone()).await;
+    let results = first["results"].as_array().unwrap();
     assert_eq!(results[0]["connection"], format!("c-{epoch}-7"));
-    assert_eq!(results[0]["granted"], first.body["revision"]);
+    assert_eq!(results[0]["granted"], first["revision"]);
     assert_eq!(results[2]["meta_version"], 2);
     assert_eq!(results[3]["error"]["code"], "fenced");
     assert_eq!(
@@ -82,19 +55,14 @@ async fn a_program_of_ones_own_holds_connections_through_any_node() {
         results[6]["error"]["code"], "conflict",
         "a serial is never used twice"
     );
-    let again = cluster.http.post(&follower, &path, batch).await;
+    let again = session.batch(&follower, batch).await;
     assert_eq!(
-        again.body, first.body,
+        again, first,
         "a repeated batch is answered as the first was"
     );
-    let gap = cluster
-        .http
-        .post(&follower, &path, json!({ "seq": 3, "ops": [] }))
-        .await;
-    assert_eq!(
-        (gap.status, &gap.body["error"]["code"]),
-        (409, &json!("conflict"))
-    );
+    let early = json!({ "seq": 3, "ops": [{ "op": "unregister", "serial": 7 }] });
+    let gap = session.sync(&follower, early).await;
+    assert_eq!(gap.body["error"]["code"], "conflict");
 
     let user = cluster.user(&gateway, "zoe").await;
     assert_eq!(user["connections"].as_array().unwrap().len(), 1);
@@ -105,8 +73,8 @@ async fn a_program_of_ones_own_holds_connections_through_any_node() {
         .http
         .post(
             &gateway,
-            "/v1/sessions",
-            json!({ "gateway": "gw-9", "lease_ms": 60_000 }),
+            SYNC,
+            json!({ "gateway": "gw-9", "nonce": "other", "lease_ms": 60_000 }),
         )
         .await;
     assert_eq!(
@@ -118,47 +86,29 @@ async fn a_program_of_ones_own_holds_connections_through_any_node() {
             .http
             .post(
                 &gateway,
-                "/v1/sessions",
-                json!({ "gateway": "x", "lease_ms": lease_ms }),
+                SYNC,
+                json!({ "gateway": "x", "nonce": "n", "lease_ms": lease_ms }),
             )
             .await;
         assert_eq!(refused.status, 400);
     }
 
-    let renewed = cluster
-        .put(&follower, &format!("/v1/sessions/{session}/renew"))
-        .await;
+    let renewed = session.sync(&follower, json!({})).await.body;
     assert_eq!(
-        (&renewed.body["serve_ms"], &renewed.body["release"]),
-        (&json!(48_000), &json!([]))
+        (
+            &renewed["serve_ms"],
+            &renewed["renew_every_ms"],
+            &renewed["requests"]
+        ),
+        (&json!(48_000), &json!(12_000), &json!([]))
     );
-    assert_eq!(
-        cluster
-            .delete(&gateway, &format!("/v1/sessions/{session}"))
-            .await
-            .status,
-        204
-    );
+    assert_eq!(cluster.delete(&gateway, &session.path()).await.status, 204);
     assert_eq!(cluster.user(&follower, "zoe").await["online"], false);
-    assert_eq!(
-        cluster
-            .put(&follower, &format!("/v1/sessions/{session}/renew"))
-            .await
-            .status,
-        410
-    );
-    let late = cluster
-        .http
-        .post(
-            &follower,
-            &path,
-            json!({ "ops": [{ "op": "unregister", "serial": 7 }] }),
-        )
-        .await;
-    assert_eq!(
-        (late.status, &late.body["error"]["code"]),
-        (412, &json!("fenced"))
-    );
+
+    let late = json!({ "ops": [{ "op": "register", "serial": 9, "user": "zoe" }] });
+    let late = session.sync(&follower, late).await.body;
+    assert_ne!(late["session"], session.id);
+    assert_eq!(late["results"], json!([]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -185,6 +135,7 @@ async fn pushes_reach_a_program_of_ones_own_by_http() {
 
     let api = cluster.gateway("gw-1").api();
     let session = cluster
+        .http
         .open_session(
             &api,
             json!({ "gateway": "gw-9", "deliver_url": deliver_url, "lease_ms": 60_000 }),
@@ -194,8 +145,7 @@ async fn pushes_reach_a_program_of_ones_own_by_http() {
         { "op": "register", "serial": 1, "user": "yan" }, { "op": "register", "serial": 2, "user": "yan" },
         { "op": "register", "serial": 3, "user": "xia" },
     ]});
-    let path = format!("/v1/sessions/{session}/batch");
-    let registered = cluster.http.post(&api, &path, ops).await.body;
+    let registered = session.batch(&api, ops).await;
     let ids: Vec<Value> = registered["results"]
         .as_array()
         .unwrap()
@@ -239,7 +189,7 @@ async fn pushes_reach_a_program_of_ones_own_by_http() {
         );
     }
     let joined = json!({ "ops": [{ "op": "join", "topics": ["room"] }] });
-    let revision = cluster.http.post(&api, &path, joined).await.body["revision"].clone();
+    let revision = session.batch(&api, joined).await["revision"].take();
     for api in cluster.apis() {
         let path = format!("/v1/topics/room/push?min_revision={revision}");
         let answer = cluster
@@ -285,20 +235,13 @@ async fn lists_come_in_pages_and_lookups_in_bulk() {
     let cluster = Cluster::start(1, 1).await;
     let api = cluster.node(1).api();
     let session = cluster
+        .http
         .open_session(&api, json!({ "gateway": "gw-9", "lease_ms": 60_000 }))
         .await;
     let ops: Vec<Value> = (1..=25)
         .map(|n| json!({ "op": "register", "serial": n, "user": format!("user/{}", n % 5) }))
         .collect();
-    let path = format!("/v1/sessions/{session}/batch");
-    assert_eq!(
-        cluster
-            .http
-            .post(&api, &path, json!({ "ops": ops }))
-            .await
-            .status,
-        200
-    );
+    session.apply(&api, json!(ops)).await;
 
     for api in cluster.apis() {
         let mut seen = Vec::new();

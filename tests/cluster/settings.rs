@@ -1,7 +1,7 @@
 //! Settings in the forms of shells, compose files and Kubernetes.
 
 use clap::CommandFactory;
-use switchboard::command_line::CommandLine;
+use switchboard_program::command_line::CommandLine;
 use tokio::process::Command;
 
 use crate::harness::{in_time, verb};
@@ -197,8 +197,8 @@ async fn the_next_flag_never_becomes_a_secret() {
     let refused = async |words: &[&str], flag: &str, next: &str| {
         let done = verb(&[words, &[flag, next, "--no-such-flag"]].concat(), &[]).await;
         let is_named = [
-            format!("{flag} has no value"),
             format!("a value is required for '{flag} "),
+            format!("unexpected argument '{}'", next.split('=').next().unwrap()),
         ];
         let is_refused = done.code == 2 && is_named.iter().any(|text| done.err.contains(text));
         assert!(is_refused, "{words:?} {flag} {next}: {done:?}");
@@ -216,7 +216,7 @@ async fn the_next_flag_never_becomes_a_secret() {
         "--client-token-hmac-secret-key",
         "--client-token-audience=my-production-chat-app",
     );
-    for role in ["gateway", "standalone", "dev"] {
+    for role in ["gateway", "serve", "dev"] {
         for next in [
             audience,
             "--client_token_audiance=my-production-chat-app",
@@ -234,26 +234,15 @@ async fn the_next_flag_never_becomes_a_secret() {
     }
     let (code, said) = checked(&["gateway", secret, audience], &GATEWAY).await;
     assert!(
-        code == 2 && said.contains("has no value, because a flag follows it"),
+        code == 2 && said.contains(&format!("a value is required for '{secret} ")),
         "{said}"
     );
-    for value in [
-        "--7fK2pQ0123456789abcdef0123456789abcdef==",
-        "--my-secret-that-begins-with-two-dashes",
-    ] {
-        assert_eq!(
-            checked(&["gateway", secret, value], &GATEWAY).await.0,
-            0,
-            "{value}"
-        );
+    let random = "--7fK2pQ0123456789abcdef0123456789abcdef==";
+    assert_eq!(checked(&["gateway", secret, random], &GATEWAY).await.0, 0);
+    for value in [audience, "--my-secret-that-begins-with-two-dashes"] {
+        let (code, said) = checked(&["gateway", &format!("{secret}={value}")], &GATEWAY).await;
+        assert_eq!(code, 0, "as one word it is meant: {said}");
     }
-    assert_eq!(
-        checked(&["gateway", &format!("{secret}={audience}")], &GATEWAY)
-            .await
-            .0,
-        0,
-        "as one word it is meant"
-    );
 }
 
 /// Exit code and output of `config check` for a gateway with this file.
@@ -286,7 +275,7 @@ async fn values_may_have_capitals_and_the_blanks_of_a_web_page() {
             )
             .await,
             checked_file(&file).await,
-            checked(&["standalone", "--data-dir=absent", &flag], &[]).await,
+            checked(&["serve", "--data-dir=absent", &flag], &[]).await,
         ] {
             assert_eq!(code, 0, "{key}: {said}");
         }

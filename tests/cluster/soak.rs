@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use axum::http::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -56,23 +55,17 @@ impl Drop for Hogs {
 async fn renew(api: String, name: String, end: Instant) -> (Vec<Duration>, usize) {
     let http = Http::default();
     let open = json!({ "gateway": name, "nonce": "n", "lease_ms": 3000 });
-    let session = http.post(&api, "/v1/sessions", open).await.body["session"]
-        .as_str()
-        .unwrap()
-        .to_owned();
-    let path = format!("/v1/sessions/{session}/renew");
+    let session = http.open_session(&api, open).await;
     let mut ticks = interval(RENEW_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut took, mut failed) = (Vec::new(), 0);
     while Instant::now() < end {
         ticks.tick().await;
         let began = Instant::now();
-        match http
-            .send(Method::PUT, &api, &path, &[], Some(&json!({})))
-            .await
-        {
-            Ok(answer) if answer.status == 200 => took.push(began.elapsed()),
-            _ => failed += 1,
+        if session.renew(&api).await {
+            took.push(began.elapsed());
+        } else {
+            failed += 1;
         }
     }
     (took, failed)

@@ -152,7 +152,7 @@ async fn a_gateway_takes_nothing_from_a_lone_node_that_is_behind() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_released_gateway_gets_nothing_from_a_lone_node_that_is_behind() {
-    let Some(released) = released_program("15d2877") else {
+    let Some(released) = released_program() else {
         return;
     };
     gateway_keeps_its_copy(Some(released)).await;

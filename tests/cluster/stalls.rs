@@ -195,19 +195,19 @@ async fn a_gateway_whose_request_threads_stand_still_loses_its_session() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standalone_process_with_a_hung_disk_is_not_ready() {
+async fn a_process_of_serve_with_a_hung_disk_is_not_ready() {
     let mut cluster = Cluster::found(1);
     let data = cluster.data_dir(1);
     let any = format!("{}:0", cluster.ip(1));
     let words = [
-        "standalone",
+        "serve",
         "--anonymous-clients",
         &format!("--data-dir={}", data.display()),
         &format!("--listen-api={any}"),
         &format!("--listen-clients={any}"),
     ];
     let disk = cluster.disk(1);
-    let log = cluster.file("standalone.log");
+    let log = cluster.file("serve.log");
     let process = Process::start_in(&words.map(String::from), &log, &disk.environment()).await;
     let api = process.api();
     cluster.gateways.insert(String::from("gw-1"), process);

@@ -3,8 +3,8 @@
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::{Json, Router};
 use serde_json::{Value, json};
-use switchboard::signature::Signer;
-use switchboard_test_kit::{PusherApp, PusherSocket, RELEASES, released_program};
+use switchboard_runtime::signature::Signer;
+use switchboard_test_kit::{PusherApp, PusherSocket};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -266,19 +266,9 @@ async fn a_call_is_logged_by_every_process_on_its_way_and_traced_at_a_deliver_ur
     let mut custom =
         Receiver::start(|_| (StatusCode::OK, json!({ "call": { "status": "answered" } }))).await;
     let session = json!({ "gateway": "custom", "lease_ms": 60_000, "deliver_url": custom.url });
-    let session = post(&cluster, node, "/v1/sessions", &[], &session)
-        .await
-        .body["session"]
-        .take();
+    let session = cluster.http.open_session(&node.api(), session).await;
     let ops = json!({ "ops": [{ "op": "register", "serial": 1, "user": "carl" }] });
-    post(
-        &cluster,
-        node,
-        &format!("/v1/sessions/{}/batch", session.as_str().unwrap()),
-        &[],
-        &ops,
-    )
-    .await;
+    session.batch(&node.api(), ops).await;
     assert_eq!(
         post(&cluster, node, "/v1/users/carl/call", &headers, &body)
             .await
@@ -358,18 +348,9 @@ async fn a_deliver_url_gets_the_headers_with_every_attempt_and_its_warning_has_t
     let cluster = logging_cluster().await;
     let node = cluster.node(1);
     let session = json!({ "gateway": "custom", "lease_ms": 60_000, "deliver_url": custom.url });
-    let session = post(&cluster, node, "/v1/sessions", &[], &session)
-        .await
-        .body["session"]
-        .take();
+    let session = cluster.http.open_session(&node.api(), session).await;
     let ops = json!([{ "op": "register", "serial": 1, "user": "carl" }, { "op": "join", "topics": ["room"] }]);
-    let path = format!("/v1/sessions/{}/batch", session.as_str().unwrap());
-    assert_eq!(
-        post(&cluster, node, &path, &[], &json!({ "ops": ops }))
-            .await
-            .status,
-        200
-    );
+    session.apply(&node.api(), ops).await;
     let push = async |target: &str, headers: &[(&str, &str)], data: &str| {
         post(
             &cluster,
@@ -543,39 +524,4 @@ async fn requests_about_a_client_have_its_context_or_a_request_id_of_their_own()
         ),
         ["WARN"]
     );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn released_gateways_send_and_get_pushes_without_the_context() {
-    let mut cluster = logging_cluster().await;
-    cluster.start_steady_gateways(1).await;
-    let mut alice = cluster.connect("gw-1", "alice").await;
-    for (n, program) in (2..).zip(RELEASES.into_iter().filter_map(released_program)) {
-        let name = format!("gw-{n}");
-        cluster.program = program;
-        cluster.start_gateway(&name).await;
-        cluster.wait_ready().await;
-        let (mut client, data) = (cluster.connect(&name, &name).await, json!({ "data": n }));
-        let path = format!("/v1/users/{name}/push");
-        assert_eq!(
-            post(&cluster, cluster.node(1), &path, &headers(&name), &data)
-                .await
-                .status,
-            200
-        );
-        assert_eq!(client.expect_push().await, n);
-        assert_eq!(
-            traced(cluster.node(1), "finished a push", &name, "result"),
-            ["1 written"]
-        );
-        post(
-            &cluster,
-            cluster.gateway(&name),
-            "/v1/users/alice/push",
-            &headers(&name),
-            &data,
-        )
-        .await;
-        assert_eq!(alice.expect_push().await, n);
-    }
 }

@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use axum::{Json, Router};
 use serde_json::{Value, json};
-use switchboard::signature::Signer;
+use switchboard_runtime::signature::Signer;
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Error;
 

@@ -287,7 +287,7 @@ async fn a_gateway_repeats_client_events_in_order_and_says_what_it_loses_at_its_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_of_an_app_arrive_during_a_rolling_upgrade() {
-    let Some(released) = released_program("15d2877") else {
+    let Some(released) = released_program() else {
         return;
     };
     let (mut cluster, receiver) = (Cluster::found(3), Receiver::listen(true).await);

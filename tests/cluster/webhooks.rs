@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, Method, StatusCode};
 use axum::routing::post;
 use bytes::Bytes;
 use serde_json::{Value, json};
-use switchboard::signature::Signer;
+use switchboard_runtime::signature::Signer;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 use tokio::task::JoinHandle;
@@ -142,15 +142,12 @@ impl Cluster {
 
     /// Registers a user in a new session that outlives the test.
     async fn register_alone(&self, api: &str, gateway: &str, user: &str) {
-        let open = json!({ "gateway": gateway, "nonce": "n", "lease_ms": 60_000 });
-        let opened = self.http.post(api, "/v1/sessions", open).await;
-        assert_eq!(opened.status, 201, "{}", opened.body);
-        let path = format!(
-            "/v1/sessions/{}/batch",
-            opened.body["session"].as_str().unwrap()
-        );
+        let session = self
+            .http
+            .open_session(api, json!({ "gateway": gateway }))
+            .await;
         let ops = json!({ "seq": 1, "ops": [{ "op": "register", "serial": 1, "user": user }] });
-        assert_eq!(self.http.post(api, &path, ops).await.status, 200);
+        session.batch(api, ops).await;
     }
 
     async fn webhook(&self, id: &str) -> Value {

@@ -1,4 +1,4 @@
-//! Answers to pushes, from clients and from the worker in `docs/guides/workers.md`.
+//! Answers to pushes, from clients and from the worker in `docs/guides/custom-gateways.md`.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -101,7 +101,7 @@ async fn the_worker_of_the_manual_owns_carts_until_it_dies_and_then_another_does
     cluster.start_all(&[], 0).await;
     let api = cluster.node(1).api();
     let manual = std::fs::read_to_string(
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guides/workers.md"),
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guides/custom-gateways.md"),
     )
     .unwrap();
     let program = manual

@@ -16,19 +16,18 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use allocation_counter::{AllocationInfo, measure};
-use switchboard::directory::{
+use switchboard_directory::{
     Batch, Command, Entry, GatewayAddresses, Op, OpenSession, Policy, Register,
 };
-use switchboard::gateway::{self, Gateway, LoneReplica};
-use switchboard::net::Listener;
-use switchboard::node::{self, LoneFilter, LoneNode, Node};
+use switchboard_gateway::{self as gateway, Gateway, LoneReplica};
+use switchboard_node::{self as node, LoneFilter, LoneNode, Node};
 use switchboard_peer::WatchItem;
+use switchboard_runtime::net::Listener;
 use switchboard_test_support::patience;
+use switchboard_wire::frames::WatcherFrame;
 use switchboard_wire::pages::PageRequest;
 use switchboard_wire::peer::WatchFrame;
-use switchboard_wire::versions::PACKED_PAGES;
 use switchboard_wire::watch::WatchRequest;
-use switchboard_wire::watch_frames::Extended;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 
@@ -98,24 +97,24 @@ fn entries() -> Vec<Entry> {
 /// Gives a replica the snapshot of a new watch, and returns the filter of that watch.
 fn begin_watch(node: &LoneNode, replica: &mut LoneReplica) -> LoneFilter {
     replica.begin();
-    assert!(replica.open(PACKED_PAGES, "gw-2"));
-    node.snapshot(false, false)
+    replica.open("gw-2");
+    node.snapshot()
         .into_iter()
         .for_each(|frame| assert!(replica.take(WatchItem::Frame(frame))));
-    node.filter(true)
+    node.filter()
 }
 
 /// Answers the requests of a replica until it has none.
 fn answer_all(node: &LoneNode, filter: &mut LoneFilter, replica: &mut LoneReplica) {
     while let Some(request) = replica.next_request() {
         match request {
-            Extended::Other(request) => {
-                for answer in node.take(filter, request, usize::MAX) {
+            WatcherFrame::Request(request) => {
+                for answer in node.take(filter, request) {
                     assert!(replica.take(WatchItem::Answer(answer)));
                 }
             }
-            Extended::LastSeen(_) => unreachable!("nobody looks a user up"),
-            Extended::Page(request) => {
+            WatcherFrame::LastSeen(_) => unreachable!("nobody looks a user up"),
+            WatcherFrame::Page(request) => {
                 // One page at a time, as a node sends them.
                 for start in (0..request.pages).map(|n| request.start.clone().filter(|_| n == 0)) {
                     for page in node.pages(filter, PageRequest { start, pages: 1 }, 64 << 10) {
@@ -198,15 +197,15 @@ async fn a_filtered_watch_has_only_the_changes_that_concern_it_also_after_a_burs
         LoneNode::new(CONNECTIONS as usize * 2),
         format!("user:{:016x}", 0),
     );
-    let [mut own, mut keeper, mut other] = [(); 3].map(|()| node.filter(true));
+    let [mut own, mut keeper, mut other] = [(); 3].map(|()| node.filter());
     for (filter, gateway) in [
         (&mut own, "gw-1"),
         (&mut keeper, "gw-2"),
         (&mut other, "gw-3"),
     ] {
-        node.take(filter, WatchRequest::Filter(Some(gateway.into())), 0);
+        node.take(filter, WatchRequest::Filter(Some(gateway.into())));
     }
-    node.take(&mut keeper, WatchRequest::Keep(vec![kept.into()]), 0);
+    node.take(&mut keeper, WatchRequest::Keep(vec![kept.into()]));
     (1..)
         .zip(&entries())
         .for_each(|(revision, entry)| node.publish_entry(revision, entry));
@@ -299,7 +298,7 @@ fn push_batches(api: SocketAddr, count: u64) {
 /// Starts a node, and a gateway whose tasks run while this thread drives the returned runtime. The
 /// last value keeps the node.
 fn start_gateway() -> (Runtime, gateway::RunningGateway, impl Sized) {
-    switchboard::telemetry::install_metrics();
+    switchboard_api::telemetry::install_metrics();
     let (data, of_node, stop) = (
         tempfile::tempdir().unwrap(),
         Runtime::new().unwrap(),

@@ -7,13 +7,14 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use switchboard::directory::{Batch, GatewayAddresses, OpenSession};
-use switchboard::wire::peer::{Answer, RequestBody};
 use switchboard_bench_kit::{Cluster, Process, RareWork, rate_at_rest};
+use switchboard_directory::{Batch, GatewayAddresses, OpenSession};
 use switchboard_test_kit::{
     installed, own_thread_sleeps, private_bytes, sleeps_by_thread, thread_sleeps,
 };
 use switchboard_test_support::patience;
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 
 use super::{check_each, connect, exchange, registration};
 
@@ -174,7 +175,7 @@ async fn for_lone_registrations(cluster: &Cluster, counter: impl Fn() -> u64) ->
         addresses: GatewayAddresses::default(),
     };
     let opened = directory
-        .ask(RequestBody::OpenSession(open), patience())
+        .ask(DirectoryRequest::OpenSession(open), patience())
         .await;
     let Ok(Answer::Opened { epoch, .. }) = opened else {
         panic!("{opened:?}")
@@ -186,7 +187,9 @@ async fn for_lone_registrations(cluster: &Cluster, counter: impl Fn() -> u64) ->
             seq: Some(serial),
             ops: vec![registration(serial)],
         };
-        let answer = directory.ask(RequestBody::Batch(batch), patience()).await;
+        let answer = directory
+            .ask(DirectoryRequest::Batch(batch), patience())
+            .await;
         assert!(matches!(answer, Ok(Answer::Batch(Ok(_)))), "{answer:?}");
     };
     RareWork {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use allocation_counter::measure;
-use switchboard::directory::{Batch, Command, Entry, Op};
-use switchboard::gateway::LoneReplica;
-use switchboard::node::LoneNode;
-use switchboard::view::Need;
+use switchboard_directory::{Batch, Command, Entry, Op};
+use switchboard_gateway::LoneReplica;
+use switchboard_node::LoneNode;
+use switchboard_push::view::Need;
 use switchboard_wire::watch::WatchRequest;
 
 use super::{
@@ -104,15 +104,9 @@ async fn a_partial_replica_serves_after_the_same_work_at_any_size_and_holds_only
 #[tokio::test]
 async fn a_subscription_reaches_only_the_filters_that_it_concerns() {
     let (mut node, topics) = (LoneNode::new(TOPICS as usize), TOPICS / 10);
-    let mut filters = [
-        ("gw-1", true),
-        ("gw-2", true),
-        ("gw-3", true),
-        ("earlier", false),
-    ]
-    .map(|(gateway, asks)| {
-        let mut filter = node.filter(asks);
-        node.take(&mut filter, WatchRequest::Filter(Some(gateway.into())), 0);
+    let mut filters = ["gw-1", "gw-2", "gw-3"].map(|gateway| {
+        let mut filter = node.filter();
+        node.take(&mut filter, WatchRequest::Filter(Some(gateway.into())));
         filter
     });
     node.take(
@@ -121,7 +115,6 @@ async fn a_subscription_reaches_only_the_filters_that_it_concerns() {
             topics: vec![topic(7)],
             keep: true,
         },
-        0,
     );
     node.take(
         &mut filters[2],
@@ -129,14 +122,13 @@ async fn a_subscription_reaches_only_the_filters_that_it_concerns() {
             topics: vec![topic(7)],
             keep: false,
         },
-        0,
     );
     fill(&mut node, &entries(topics));
     assert_eq!(
         filters
             .each_ref()
             .map(|filter| events_through(&node, filter)),
-        [topics, 1, 0, topics]
+        [topics, 1, 0]
     );
 }
 

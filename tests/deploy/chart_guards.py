@@ -1,6 +1,7 @@
 """Upgrades that the chart refuses, and their ways out, for chart.py. Pods stay pending here."""
 
 import json
+from pathlib import Path
 
 from control_plane import ControlPlane
 from release import (
@@ -19,6 +20,10 @@ from sandbox import expect, refusal, run, step, wait_for
 def failed_halfway(api: ControlPlane) -> None:
     step("an upgrade of the released chart that failed halfway")
     chart = released_chart()
+    # Without this guard, only Kubernetes refuses another size, after Helm has changed the ConfigMap.
+    guards = Path(chart, "templates/_guards.tpl")
+    guards.write_text(guards.read_text().replace('{{- include "switchboard.guardFixedFields" . -}}', ""))
+
     run("helm", "install", "switchboard", chart, "--set=nodes.backups.enabled=true")
     await_nodes(api, 3)
     growth = "--set=nodes.replicas=5,nodes.storage.size=20Gi"

@@ -30,6 +30,8 @@ NODES = {"node-1": "10.0.0.11", "node-2": "10.0.0.12", "node-3": "10.0.0.13"}
 GATEWAYS = {"gw-1": "10.0.0.21", "gw-2": "10.0.0.22"}
 APIS = {name: f"http://{ip}:{7100 if name in NODES else 8100}" for name, ip in (NODES | GATEWAYS).items()}
 
+CLIENT_MODULE = ROOT / "clients/js/dist/switchboard.js"
+
 # Port of the balancer before each kind of workers.
 WORKER_PORTS = {"chat": 9001, "io": 9002}
 
@@ -191,24 +193,6 @@ class Site:
         self.stop("bridge")
         self.start_bridge()
 
-    def upgrade(self, await_moves: Callable[[], None]) -> None:
-        """Follows "Upgrade" of upgrades.md: the leader is the last node, and gateways are empty."""
-        status = json.loads(run("switchboard", "status", "-o", "json"))
-        leader = next(member["peer"] for member in status["members"] if member["id"] == status["leader"])
-        for name in sorted(NODES, key=lambda node: f"{NODES[node]}:7200" == leader):
-            self.replace(name)
-
-        for name in GATEWAYS:
-            run("switchboard", "gateways", "drain", name)
-            await_moves()
-            self.stop(name)
-            self.launch(name)
-            run("switchboard", "gateways", "undrain", name)
-            self.await_ready(name)
-
-        self.stop("bridge")
-        self.start_bridge()
-
     def await_snapshots(self) -> None:
         """Waits until the churn has made every node take another snapshot."""
 
@@ -222,7 +206,7 @@ class Site:
 class Users:
     """Clients and back end of the installation."""
 
-    def __init__(self, site: Site, ledger: Ledger, client_module: Path) -> None:
+    def __init__(self, site: Site, ledger: Ledger) -> None:
         self.site = site
         self.ledger = ledger
         # Latest acknowledged number of each channel.
@@ -238,8 +222,8 @@ class Users:
 
         pages = [name for name in NAMES if kind_of(name) == "page"]
         others = [name for name in NAMES if name not in pages]
-        self.start_clients("pages.js", [client_module, shutil.which("chromium") or "chromium"], pages)
-        self.start_clients("clients.js", [client_module], [*others, "visitors-0", "visitors-1"])
+        self.start_clients("pages.js", [CLIENT_MODULE, shutil.which("chromium") or "chromium"], pages)
+        self.start_clients("clients.js", [CLIENT_MODULE], [*others, "visitors-0", "visitors-1"])
         wait_for("the clients", lambda: len(ledger.clients) == len(NAMES))
 
         self.start_senders(nginx, haproxy)
@@ -316,19 +300,19 @@ class Users:
                 self.ledger.find(f"a client of the kind {kind_of(name)} has never moved")
 
 
-def perform(names: list[str], program: Path, client_module: Path) -> list[str]:
+def perform(names: list[str], program: Path) -> list[str]:
     """Performs the procedures, and returns the findings of the ledger."""
     manual.install("switchboard", f'exec {program} "$@"')
     ledger = Ledger()
     site = Site(sequence.first_program(names, program))
     site.start_cluster()
     site.replace_workers()
-    users = Users(site, ledger, client_module)
+    users = Users(site, ledger)
     users.reach_everybody()
 
     site.program = program
     procedures: dict[str, Callable[[], None]] = {
-        sequence.FROM_RELEASE: partial(site.upgrade, users.reach_everybody),
+        sequence.FROM_RELEASE: site.restart,
         "restart": site.restart,
         "deploy": site.replace_workers,
     }
@@ -346,7 +330,7 @@ def perform(names: list[str], program: Path, client_module: Path) -> list[str]:
 
 def test(program: Path) -> None:
     names = sequence.order(f"{sequence.FROM_RELEASE} restart deploy restart", [], 0)
-    findings = perform(names, program, ROOT / "clients/js/dist/switchboard.js")
+    findings = perform(names, program)
     expect(not findings, f"the ledger has {len(findings)} findings")
 
 

@@ -74,7 +74,7 @@ class Project:
 
     def upgrade(self, _: Data) -> None:
         members, before = self.ids(), self.processes("node") | self.processes("gateway")
-        self.follow("Upgrade", len(members), {":0.5.1": f":0.5.{next(self.versions)}"})
+        self.follow("Upgrade", len(members), {":0.7.0": f":0.7.{next(self.versions)}"})
         expect(not before & (self.processes("node") | self.processes("gateway")), "a process was not upgraded")
         expect(self.ids() == members, "the upgrade changed the members")
 

@@ -82,7 +82,7 @@ class Release:
 
     def renew_image(self, heading: str, examples: dict[str, str]) -> None:
         members, before = self.ids(), self.processes()
-        self.follow(heading, len(members), examples | {"=0.5.1": f"=0.5.{next(self.numbers)}"})
+        self.follow(heading, len(members), examples | {"=0.7.0": f"=0.7.{next(self.numbers)}"})
         wait_for("the end of the old processes", lambda: not before & self.processes())
         expect(self.ids() == members, "the upgrade changed the members")
 

@@ -1,4 +1,4 @@
-"""The procedures of production.md for `standalone`, in sequence and with stored messages."""
+"""The procedures of production.md for one machine, in sequence and with stored messages."""
 
 import os
 import shutil
@@ -30,10 +30,10 @@ class Machine:
         self.at_gateway = ["env", "SWITCHBOARD_CLIENT_TOKEN_HMAC_SECRET_FILE=data/token.secret", "switchboard"]
         os.environ |= {"SWITCHBOARD_API": self.api, "SWITCHBOARD_KEY_FILE": "data/first.key"}
 
-    def start(self, program: str | Path = "switchboard", role: str = "standalone") -> None:
+    def start(self, program: str | Path = "switchboard") -> None:
         addresses = ["--listen-clients", "127.0.0.1:8000", "--listen-api", "127.0.0.1:8100"]
-        with Path("logs/standalone").open("ab") as log:
-            command = [program, role, "--data-dir", "data", *addresses]
+        with Path("logs/serve").open("ab") as log:
+            command = [program, "serve", "--data-dir", "data", *addresses]
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         run("switchboard", "status", "--wait=clients")
 
@@ -53,10 +53,10 @@ class Machine:
         self.start()
 
     def upgrade_from_release(self, data: Data) -> None:
-        """Upgrades and goes back as in upgrades.md, with the command of each package's unit."""
-        for program, role in (("switchboard", "serve"), (sequence.released(sequence.RELEASE), "standalone")):
+        """Upgrades and goes back as in upgrades.md."""
+        for program in ("switchboard", sequence.released()):
             self.stop()
-            self.start(program, role)
+            self.start(program)
             data.load.reach_everybody()
             data.check()
 

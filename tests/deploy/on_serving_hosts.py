@@ -1,6 +1,7 @@
 """The procedures of on_hosts.py, with `serve` in place of each directory node.
 
-The separate gateways stay, and share the clients. An earlier release begins with separate nodes.
+The separate gateways stay, and share the clients. The last release begins with separate nodes, so
+its upgrade changes the shape, too.
 """
 
 from functools import partial

@@ -7,6 +7,7 @@ from pathlib import Path
 import manual
 from control_plane import ControlPlane, Json
 from sandbox import ROOT, expect, refusal, run, wait_for
+from sequence import RELEASE
 
 CHART = "deploy/helm/switchboard"
 INSTALL = ["helm", "install", "switchboard", CHART]
@@ -14,16 +15,13 @@ UPGRADE = ["helm", "upgrade", "switchboard", CHART, "--reuse-values"]
 TEMPLATE = ["helm", "template", "switchboard", CHART]
 AT_NODE = ["kubectl", "exec", "switchboard-node-0", "--", "/switchboard"]
 
-# First release with a chart.
-RELEASED = "ab09c496"
-
 
 def released_chart() -> str:
-    Path(RELEASED).mkdir(exist_ok=True)
+    Path(RELEASE).mkdir(exist_ok=True)
     archive = Path("released.tar").resolve()
-    run("git", "-c", "safe.directory=*", "-C", ROOT, "archive", "-o", archive, RELEASED, "deploy")
-    run("tar", "-xf", archive, "-C", RELEASED)
-    return f"{RELEASED}/{CHART}"
+    run("git", "-c", "safe.directory=*", "-C", ROOT, "archive", "-o", archive, RELEASE, "deploy")
+    run("tar", "-xf", archive, "-C", RELEASE)
+    return f"{RELEASE}/{CHART}"
 
 
 def fetch(kind: str, name: str) -> Json:

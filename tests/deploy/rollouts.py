@@ -64,7 +64,6 @@ def with_helm(nodes: Nodes) -> None:
     step("an upgrade from the released chart that mends node 0")
     remedy = nodes.break_node(0)
     message = refused_upgrade("takes the majority while these nodes are not ready: switchboard-node-0.", remedy)
-    follow_refusal(refused_upgrade("of an older chart", remedy, "--set=nodes.updateStrategy=OnDelete"))
     run(*UPGRADE, remedy, "--set=nodes.updateStrategy=OnDelete")
     refused_upgrade("takes the majority", "--set=nodes.updateStrategy=RollingUpdate")
     follow_refusal(message)

@@ -1,7 +1,7 @@
 """Procedures one after the other on one cluster, with a check of its data after each.
 
 `PROCEDURES=a,b,c` chooses an order. `PROCEDURES_LONG=1` adds random ones, which `SWITCHBOARD_SEED`
-repeats. With `SWITCHBOARD_TEST_RELEASED`, the cluster can begin with release 0.5.0.
+repeats. With `SWITCHBOARD_TEST_RELEASED`, the cluster can begin with the last release.
 """
 
 import itertools
@@ -18,8 +18,8 @@ from load import Load
 from messages import RULE, TOPIC, Contents, Messages
 from sandbox import expect, run, step
 
-# Release 0.5.0, the latest one, and the procedure that can only begin an order.
-RELEASE, FROM_RELEASE = "ce1cc71b", "upgrade_from_release"
+# Commit of the last release, and the procedure that can only begin an order.
+RELEASE, FROM_RELEASE = "2bae44e4", "upgrade_from_release"
 
 
 @dataclass(frozen=True)
@@ -81,18 +81,18 @@ def order(fixed: str, names: list[str], rounds: int) -> list[str]:
     return first + [name for _ in range(rounds) for name in chance.sample(others, len(others))]
 
 
-def released(commit: str) -> Path:
-    """Program of a release."""
+def released() -> Path:
+    """Program of the last release."""
     folder = os.environ.get("SWITCHBOARD_TEST_RELEASED", "")
     expect(folder, "SWITCHBOARD_TEST_RELEASED should name the folder that .ci/released prints")
-    return Path(folder, commit, "switchboard")
+    return Path(folder, RELEASE, "switchboard")
 
 
 def first_program(names: list[str], program: Path) -> Path:
     """Program with which the cluster of this order begins."""
     if names[0] != FROM_RELEASE:
         return program
-    return released(RELEASE)
+    return released()
 
 
 def perform(names: list[str], planned: Procedures, outages: Procedures, data: Data) -> None:

@@ -339,8 +339,8 @@ impl Run {
             assert_eq!(
                 directory
                     .topics_of(*epoch, None)
-                    .cloned()
-                    .collect::<Vec<_>>(),
+                    .map(Into::into)
+                    .collect::<Vec<Arc<str>>>(),
                 model.topics_of(*epoch)
             );
         }

@@ -5,7 +5,7 @@
 //! A model contains only what its rules are about. Everything else behaves as badly as possible: a
 //! free claim is granted at the same moment, and the newcomer is served at once. Messages are never
 //! used up: each may arrive late, twice, after newer ones, or never.
-//! `docs/internals/lease-model.md` has the bounds that follow, and the limits of the models.
+//! `README.md` has the bounds that follow, and the limits of the models.
 
 mod claims;
 mod deadlines;

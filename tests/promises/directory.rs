@@ -340,7 +340,10 @@ fn mark(line: &Value) -> (u64, u64) {
 }
 
 /// Reads `count` lines other than progress marks.
-async fn take(lines: &mut switchboard::net::http::ResponseStream, count: usize) -> Vec<Value> {
+async fn take(
+    lines: &mut switchboard_runtime::net::http::ResponseStream,
+    count: usize,
+) -> Vec<Value> {
     let mut seen = Vec::new();
     while seen.len() < count {
         let line = lines.line().await.unwrap().expect("the watch goes on");

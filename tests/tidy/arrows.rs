@@ -300,7 +300,6 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 35] = [
             "audit",
             "backend",
             "context",
-            "diagnosis",
             "error",
             "extract",
             "limits",
@@ -414,7 +413,7 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 35] = [
 ];
 
 /// Parts of `src/node/` that each part may import.
-pub(crate) const NODE_ARROWS: [(&str, &[&str]); 30] = [
+pub(crate) const NODE_ARROWS: [(&str, &[&str]); 29] = [
     ("after_load", &[]),
     ("changes", &[]),
     ("metrics", &[]),
@@ -425,11 +424,7 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 30] = [
     ("leases", &["changes", "log"]),
     ("webhook_secrets", &["leases", "log"]),
     ("app_secrets", &["log"]),
-    ("gateway_versions", &["log"]),
-    (
-        "app_upkeep",
-        &["app_secrets", "gateway_versions", "leases", "log"],
-    ),
+    ("app_upkeep", &["app_secrets", "leases", "log"]),
     ("store_choice", &["leases", "log"]),
     ("store_move", &["log", "store_choice"]),
     (
@@ -438,7 +433,6 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 30] = [
             "app_secrets",
             "changes",
             "ends",
-            "gateway_versions",
             "leases",
             "log",
             "store_choice",
@@ -496,7 +490,6 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 30] = [
             "changes",
             "destinations",
             "feed",
-            "gateway_versions",
             "gauges",
             "leases",
             "links",

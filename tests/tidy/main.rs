@@ -7,6 +7,7 @@
 mod arrows;
 mod layers;
 mod monitoring;
+mod public_types;
 mod source;
 mod words;
 

@@ -84,6 +84,7 @@ pub(crate) fn sources() -> &'static [Source] {
                 .any(|folder| path.contains(folder));
             if in_folder
                 || path.ends_with("/testing.rs")
+                || path.contains("/testing/")
                 || of_tests.iter().any(|module| is_of(&source.path, module))
             {
                 source.tests = vec![(0, usize::MAX)];

@@ -25,7 +25,7 @@ pub(crate) const JEPSEN: &str = "jepsen/";
 /// Home of the calls that only Linux has.
 pub(crate) const LINUX: &str = "src/runtime/platform/linux.rs";
 
-pub(crate) const WORDS: [Word; 16] = [
+pub(crate) const WORDS: [Word; 15] = [
     Word {
         words: &[
             "Boottime",
@@ -38,18 +38,6 @@ pub(crate) const WORDS: [Word; 16] = [
         // The SDK does not depend on the runtime.
         homes: &[LINUX, "src/client/clock.rs", JEPSEN],
         why: "a call that only Linux has needs a variant for macOS in src/runtime/platform",
-    },
-    Word {
-        words: &[
-            "wire::http",
-            "ClusterReport",
-            "DrainReport",
-            "GatewayList",
-            "HistoryReport",
-        ],
-        code: Where::Shipped,
-        homes: &["src/client/", "src/wire/", "clients/", "examples/", JEPSEN],
-        why: "released bodies lack later fields, so the server takes its own from wire::bodies",
     },
     Word {
         words: &["fsync(", "fdatasync(", "sync_file_range("],
@@ -85,12 +73,7 @@ pub(crate) const WORDS: [Word; 16] = [
         ],
         code: Where::Shipped,
         // The SDK runs in programs of others, so no simulator stands in.
-        homes: &[
-            "src/runtime/net/",
-            "src/client/worker/",
-            "src/client/registry/dial.rs",
-            JEPSEN,
-        ],
+        homes: &["src/runtime/net/", "src/client/registry/dial.rs", JEPSEN],
         why: "every socket is opened by src/runtime/net, so that a simulator can stand in there",
     },
     Word {

@@ -3,6 +3,21 @@
 use serde_json::json;
 use switchboard_wire::call::CallAnswer;
 use switchboard_wire::client::{ClientFrame, DROPPED_EVENT, PushTail, push_frame};
+use switchboard_wire::delivery::{Message, Payload};
+use switchboard_wire::peer::Ack;
+use switchboard_wire::recovery::Missed;
+
+/// Tail of a message that asks for an acknowledgement.
+fn tail_of(id: &str, topic: Option<&str>, event: Option<&str>, data: &str) -> PushTail {
+    PushTail::of(&Message {
+        id: id.into(),
+        topic: topic.map(Into::into),
+        event: event.map(Into::into),
+        data: Payload::Json(data.to_owned().into()),
+        ack: Ack::Client,
+        ..Message::default()
+    })
+}
 
 #[test]
 fn client_frames_may_carry_fields_that_nobody_knows() {
@@ -40,7 +55,7 @@ fn an_error_of_any_form_gets_a_code_and_a_message() {
 
 #[test]
 fn a_push_frame_is_the_json_of_the_contract() {
-    let tail = PushTail::new("m-1", None, Some("chat\"x"), ("data", "{\"a\":1}"), true);
+    let tail = tail_of("m-1", None, Some("chat\"x"), "{\"a\":1}");
     let (head, rest) = push_frame(42, 900, &tail);
     let value: serde_json::Value =
         serde_json::from_slice(&[head.as_bytes(), rest.as_bytes()].concat()).unwrap();
@@ -56,7 +71,7 @@ fn a_push_frame_is_the_json_of_the_contract() {
 
 #[test]
 fn an_attempt_is_counted_in_the_text_of_the_message() {
-    let first = PushTail::new("m-1", Some("room"), Some("e"), ("data", "[1,2]"), true).shared(7);
+    let first = tail_of("m-1", Some("room"), Some("e"), "[1,2]").shared(7);
     assert_eq!((first.attempt(), first.own_bytes()), (1, 0));
     let third = first
         .next_attempt()
@@ -78,19 +93,13 @@ fn an_attempt_is_counted_in_the_text_of_the_message() {
         (&value["attempt"], &value["topic"], &value["data"]),
         (&3.into(), &"room".into(), &json!([1, 2]))
     );
-    let endless = PushTail::new(&"x".repeat(70_000), None, None, ("data", "1"), false);
+    let endless = tail_of(&"x".repeat(70_000), None, None, "1");
     assert_eq!((endless.attempt(), endless.next_attempt()), (1, None));
 }
 
 #[test]
 fn what_takes_the_place_of_a_message_names_it_and_is_never_replaced_itself() {
-    let message = PushTail::new(
-        "m-1",
-        Some("room"),
-        Some("e\""),
-        ("data", &"1".repeat(5000)),
-        true,
-    );
+    let message = tail_of("m-1", Some("room"), Some("e\""), &"1".repeat(5000));
     let notice = message.next_attempt().unwrap().dropped(1009).unwrap();
     let (head, rest) = push_frame(1, 2, &notice);
     let value: serde_json::Value =
@@ -110,22 +119,17 @@ fn what_takes_the_place_of_a_message_names_it_and_is_never_replaced_itself() {
 
 #[test]
 fn a_tail_is_the_same_at_another_gateway() {
-    let first = PushTail::new(
-        "m-1",
-        Some("r\"é"),
-        Some("e"),
-        ("data", r#"{"attempt":7}"#),
-        true,
-    )
-    .shared(7);
+    let first = tail_of("m-1", Some("r\"é"), Some("e"), r#"{"attempt":7}"#).shared(7);
     for tail in [
         first.next_attempt().unwrap(),
         first.dropped(1009).unwrap(),
         first,
     ] {
-        assert_eq!(
-            serde_json::from_value::<PushTail>(serde_json::to_value(&tail).unwrap()).unwrap(),
-            tail
-        );
+        let missed = Missed {
+            tails: vec![tail.into()],
+            ..Missed::default()
+        };
+        let sent = serde_json::to_value(&missed).unwrap();
+        assert_eq!(serde_json::from_value::<Missed>(sent).unwrap(), missed);
     }
 }

@@ -3,12 +3,11 @@
 use std::fmt::Debug;
 
 use switchboard_runtime::net::framed::{Frame, decode, encode};
-use switchboard_wire::frames::*;
-use switchboard_wire::later::{AnyRequest, NumberedRequest};
-use switchboard_wire::peer::{Delivered, GatewayAnswer, GatewayAsk, Hello, HelloAnswer, Stamp};
+use switchboard_wire::delivery::{BatchResults, DeliveryBatch};
+use switchboard_wire::frames::{Reply, WatchMessage, WatcherFrame};
+use switchboard_wire::peer::{GatewayRequest, GatewayResponse, Hello, HelloAnswer};
 use switchboard_wire::request::RequestFrame;
 use switchboard_wire::store_link::{StoreRequest, StoreResponse};
-use switchboard_wire::watch::WatchRequest;
 
 use crate::random_values::RandomValues;
 
@@ -39,7 +38,7 @@ fn round_trips<T: Frame + Debug + PartialEq>(make: impl Fn(&mut RandomValues) ->
 }
 
 fn watch_message(values: &mut RandomValues) -> WatchMessage {
-    match values.value::<u8>() % 9 {
+    match values.value::<u8>() % 11 {
         1 => WatchMessage::Leader(values.value()),
         2 => WatchMessage::Revocations(values.value()),
         3 => WatchMessage::Keys(values.value()),
@@ -47,6 +46,8 @@ fn watch_message(values: &mut RandomValues) -> WatchMessage {
         5 => WatchMessage::Answer(values.value()),
         6 => WatchMessage::Rules(values.value()),
         7 => WatchMessage::MemberRules(values.value()),
+        8 => WatchMessage::Page(values.value()),
+        9 => WatchMessage::LastSeen(values.value()),
         _ => WatchMessage::Directory(values.value()),
     }
 }
@@ -63,69 +64,25 @@ fn requests_and_replies_read_back() {
         id: values.value(),
         request: values.value(),
     });
-    let same_bytes = |released: NumberedRequest| {
-        let bytes = postcard::to_allocvec(&released).unwrap();
-        let frame = RequestFrame::from(released);
-        assert_eq!(frame.append_to(Vec::new()).unwrap(), bytes, "{frame:?}");
-        frame
-    };
-    round_trips(|values| {
-        same_bytes(NumberedRequest {
-            id: values.value(),
-            request: AnyRequest::First(values.value()),
-        })
-    });
-    round_trips(|values| {
-        same_bytes(NumberedRequest {
-            id: values.value(),
-            request: AnyRequest::Later(values.value()),
-        })
-    });
-    round_trips(|values| Reply {
-        response: values.value(),
-        term: values.value(),
-    });
+    round_trips(RandomValues::value::<Reply>);
 }
 
 #[test]
 fn watches_read_back() {
-    round_trips(RandomValues::value::<Stamp>);
-    round_trips(RandomValues::value::<WatchRequest>);
+    round_trips(|values| match values.value::<u8>() % 4 {
+        1 => WatcherFrame::Page(values.value()),
+        2 => WatcherFrame::LastSeen(values.value()),
+        _ => WatcherFrame::Request(values.value()),
+    });
     round_trips(watch_message);
-    round_trips(|values| EarlierWatchMessage(watch_message(values)));
 }
 
 #[test]
 fn deliveries_and_queries_read_back() {
-    round_trips(|values| DeliverFrame {
-        deliver: values.value(),
-        trace: values.value(),
-    });
-    round_trips(RandomValues::value::<Delivered>);
-    round_trips(|values| LinkRequest::Tagged(values.value()));
-    round_trips(|values| LinkAnswer::Tagged(values.value()));
-    for version in [9, 13, 14] {
-        round_trips(|values| match values.value() {
-            // A gateway that reads only the positional form has no calls, streams or open batches.
-            GatewayAsk::Call(_) | GatewayAsk::Carried(..) | GatewayAsk::ContinueBatch(_)
-                if version < 14 =>
-            {
-                QueryRequest::new(version, 1, GatewayAsk::CancelCall(1))
-            }
-            ask => QueryRequest::new(version, values.value::<u64>().max(1), ask),
-        });
-        round_trips(|values| match values.value() {
-            // The positional form has the fields of a message only in its text.
-            GatewayAnswer::HandOver(..) | GatewayAnswer::LastEvent(_) if version < 14 => {
-                QueryAnswer::new(version, 1, GatewayAnswer::Noted)
-            }
-            // A gateway that writes only the positional form makes no report.
-            GatewayAnswer::Report { .. } if version < 14 => {
-                QueryAnswer::new(version, 1, GatewayAnswer::Noted)
-            }
-            answer => QueryAnswer::new(version, values.value::<u64>().max(1), answer),
-        });
-    }
+    round_trips(RandomValues::value::<DeliveryBatch>);
+    round_trips(RandomValues::value::<BatchResults>);
+    round_trips(RandomValues::value::<GatewayRequest>);
+    round_trips(RandomValues::value::<GatewayResponse>);
 }
 
 #[test]

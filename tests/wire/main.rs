@@ -4,10 +4,10 @@
 #![expect(clippy::unwrap_used, reason = "in a test, a panic is the verdict")]
 
 mod client;
+mod deliveries;
 mod detached;
 mod frames;
 mod http;
-mod legacy;
 mod random_values;
 mod stored;
 mod trace;

@@ -179,10 +179,19 @@ impl<'de> Deserializer<'de> for &mut RandomValues {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.known
-            .extend(variants.iter().map(|variant| (name, *variant)));
-        self.chosen
-            .push((name, variants[self.rng.usize(0..variants.len())]));
+        let is_used = |variant: &&&str| !variant.starts_with("Reserved");
+        let used = Vec::from_iter(
+            variants
+                .iter()
+                .filter(is_used)
+                .map(|variant| (name, *variant)),
+        );
+        let Some(variant) = self.rng.choice(&used) else {
+            return Err(Error::custom("a reserved position has no value"));
+        };
+
+        self.chosen.push(*variant);
+        self.known.extend(used);
         visitor.visit_enum(self)
     }
 

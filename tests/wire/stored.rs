@@ -1,25 +1,16 @@
 //! Positions of stored messages as text.
 
-use switchboard_wire::stored::{Link, NotAPosition, Position};
+use switchboard_wire::stored::{NotAPosition, Position};
 
 #[test]
-fn a_link_survives_the_id_of_its_message() {
-    let link = Link {
-        position: Position {
-            offset: 1_798_000_000_000_000,
-            tag: 7,
-        },
-        previous_tag: u32::MAX,
+fn a_position_is_read_in_any_case_and_between_blanks() {
+    let position = Position {
+        offset: 1_798_000_000_000_000,
+        tag: 7,
     };
     assert_eq!(
-        Link::of_message_id(&link.message_id("m-k-00ff")),
-        Some(link)
-    );
-    assert_eq!(Link::of_message_id("m-k-00ff"), None);
-    assert_eq!(Link::of_message_id(&link.message_id("m-1@user")), None);
-    assert_eq!(
-        format!(" {}\r\n", link.position).to_uppercase().parse(),
-        Ok(link.position)
+        format!(" {position}\r\n").to_uppercase().parse(),
+        Ok(position)
     );
 }
 

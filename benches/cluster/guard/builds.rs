@@ -28,17 +28,28 @@ pub(super) struct Build {
 }
 
 impl Build {
-    async fn start(program: PathBuf, gateways: usize) -> Self {
-        let mut build = Self {
-            cluster: Cluster::start_of(program.clone()).await,
-            gateways: Vec::new(),
-            program: program.clone(),
-        };
-        for n in 0..gateways {
-            let gateway = build.cluster.gateway_of(program.clone(), n, "3s", &[]);
-            build.gateways.push(gateway.await);
+    /// Starts a cluster whose gateways watch followers. A gateway picks its node at random, and a
+    /// read costs about a quarter more through the leader.
+    async fn start(program: PathBuf, count: usize) -> Self {
+        let cluster = Cluster::start_of(program.clone()).await;
+        let leader = &cluster.nodes[cluster.leader().await];
+
+        let mut gateways = Vec::new();
+        let mut numbers = 0..;
+        while gateways.len() < count {
+            let n = numbers.next().expect("the range has no end");
+            let gateway = cluster.gateway_of(program.clone(), n, "3s", &[]).await;
+            let watches = leader.metric(&cluster.http, "switchboard_watchers").await;
+            if watches as usize == 0 {
+                gateways.push(gateway);
+            }
         }
-        build
+
+        Self {
+            gateways,
+            cluster,
+            program,
+        }
     }
 
     /// Starts partial replicas until a follower has enough watches. Returns its process id, and

@@ -1,8 +1,8 @@
 //! Sessions that join memberships as a gateway does, and the CPU time of a join in the nodes.
 
 use futures_util::future::join_all;
-use switchboard::directory::Op;
-use switchboard::directory::scope::Membership;
+use switchboard_directory::Op;
+use switchboard_directory::scope::Membership;
 use switchboard_test_kit::exact_cpu_seconds;
 
 use super::Scale;

@@ -20,7 +20,7 @@ use crate::usage::Usage;
 use joins::Sessions;
 
 /// Grace of the rule, which is the default.
-const GRACE_MS: u32 = switchboard::directory::limits::MEMBER_GRACE_MS_DEFAULT;
+const GRACE_MS: u32 = switchboard_directory::limits::MEMBER_GRACE_MS_DEFAULT;
 
 /// Reads of a page at each size.
 const PAGES: usize = 1000;

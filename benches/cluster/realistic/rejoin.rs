@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use switchboard::wire::http::Cluster as Status;
+use switchboard_wire::http::Cluster as Status;
 use tokio::time::{Instant, sleep};
 
 use crate::processes::{Cluster, READY};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use switchboard::directory::{GatewayAddresses, Op, Reason, Revision};
+use switchboard_directory::{GatewayAddresses, Op, Reason, Revision};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 

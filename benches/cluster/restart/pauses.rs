@@ -3,9 +3,10 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use switchboard::client::Directory;
-use switchboard::directory::{Batch, Epoch};
-use switchboard::wire::peer::{Answer, RequestBody};
+use switchboard_directory::{Batch, Epoch};
+use switchboard_peer::Directory;
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 use tokio::time::{Instant, sleep};
 
 use super::snapshots;
@@ -102,7 +103,7 @@ impl Probe {
 
         let renew = async {
             while !is_over.get() {
-                let renewal = RequestBody::Renew { epoch, handled: 0 };
+                let renewal = DirectoryRequest::Renew { epoch, handled: 0 };
                 waits.renewals.push(time(&self.directory, renewal).await);
             }
         };
@@ -110,7 +111,7 @@ impl Probe {
             while !is_over.get() {
                 self.serial += 1;
                 let ops = vec![registration(SESSIONS + 1, self.serial)];
-                let batch = RequestBody::Batch(Batch {
+                let batch = DirectoryRequest::Batch(Batch {
                     epoch,
                     seq: Some(self.serial),
                     ops,
@@ -126,7 +127,7 @@ impl Probe {
     }
 }
 
-async fn time(directory: &Directory, request: RequestBody) -> Duration {
+async fn time(directory: &Directory, request: DirectoryRequest) -> Duration {
     let began = Instant::now();
     let answer = directory.ask(request, PATIENCE).await;
     assert!(

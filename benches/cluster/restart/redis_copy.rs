@@ -1,7 +1,7 @@
 //! Copy of the directory in Redis: a hash of connections for each user, and a set of sessions for
 //! each topic.
 
-use switchboard::directory::Op;
+use switchboard_directory::Op;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use switchboard::directory::Revision;
+use switchboard_directory::Revision;
 use switchboard_test_kit::{GroupChange, poll};
 use tokio::time::{Instant, sleep};
 

@@ -1,4 +1,4 @@
-//! Time of one join: by a `sync` on a stream, and by a `batch`, which renews no lease.
+//! Time of one join: by a `sync` on a stream, and by one over HTTP.
 
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -9,18 +9,19 @@ use crate::floors::connect;
 use crate::push::post;
 use crate::table::Times;
 
-/// Joins one new topic after the other, by turns in both ways. Returns the times of `sync` and of
-/// `batch`.
+const SYNC: &str = "/v1/sessions:sync";
+
+/// Joins one new topic after the other, by turns in both ways. Returns the times on the stream and
+/// over HTTP.
 pub(super) async fn times(api: &str, count: usize) -> [Times; 2] {
     let mut process = OwnProcess::attach(api, LEASE).await;
     let mut http = connect(api).await;
-    let opening = json!({ "gateway": "batches", "lease_ms": LEASE.as_millis() });
-    let opened = body_of(&post(&mut http, api, "/v1/sessions", &opening.to_string()).await);
-    let session = opened["session"].as_str().expect("a session begins");
-    let path = format!("/v1/sessions/{session}/batch");
+    let mut request = json!({ "gateway": "by-http", "nonce": "n", "lease_ms": LEASE.as_millis() });
+    let mut opened = body_of(&post(&mut http, api, SYNC, &request.to_string()).await);
+    request["session"] = opened["session"].take();
 
     let mut syncs = Times::default();
-    let mut batches = Times::default();
+    let mut posts = Times::default();
     for seq in 1..=count {
         let join = || json!({ "seq": seq, "ops": [{ "op": "join", "topics": new_names(1) }] });
 
@@ -29,14 +30,16 @@ pub(super) async fn times(api: &str, count: usize) -> [Times; 2] {
         syncs.push(began.elapsed());
 
         let began = Instant::now();
-        let batched = body_of(&post(&mut http, api, &path, &join().to_string()).await);
-        batches.push(began.elapsed());
+        request["seq"] = seq.into();
+        request["ops"] = join()["ops"].take();
+        let posted = body_of(&post(&mut http, api, SYNC, &request.to_string()).await);
+        posts.push(began.elapsed());
 
-        for response in [synced, batched] {
+        for response in [synced, posted] {
             assert_eq!(response["results"][0]["ok"], true, "{response}");
         }
     }
-    [syncs, batches]
+    [syncs, posts]
 }
 
 fn body_of(response: &str) -> Value {

@@ -36,13 +36,13 @@ pub(crate) async fn run(table: &mut Table) {
         beside_stalled([&entrance.api, &exit.api], rate, table).await;
     }
 
-    let [mut syncs, mut batches] = joins::times(&entrance.api, JOINS).await;
+    let [mut syncs, mut posts] = joins::times(&entrance.api, JOINS).await;
     table.line(
         "a lone join by sync, p50",
         "ms",
         Target::RatioAtMost(1.5),
         syncs.percentile_ms(0.5),
-        Some(("by batch", batches.percentile_ms(0.5))),
+        Some(("over HTTP", posts.percentile_ms(0.5))),
     );
 }
 

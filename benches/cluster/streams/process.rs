@@ -21,19 +21,18 @@ impl OwnProcess {
         let socket = Socket::open(api, "/v1/sessions:stream", PATIENCE).await;
         let socket = socket.expect("the gateway takes streams");
         let mut process = Self { socket };
-        let hello = process.frames().await.remove(0);
+        // The first frame is the `hello`.
+        process.frames().await;
 
         let name = format!("process-{:016x}", fastrand::u64(..));
-        let mut session = json!({
+        let session = json!({
             "gateway": name,
             "nonce": name,
             "attachment": 1,
             "lease_ms": lease.as_millis(),
             "arrays": true,
+            "kinds": true,
         });
-        if hello["version"].as_u64() >= Some(2) {
-            session["kinds"] = json!(true);
-        }
         process.request("attach", session).await;
         process
     }

@@ -98,13 +98,4 @@ export const FAULTS = new Map([
   ['shutdown', workers.shutdown],
 ]);
 
-/**
- * Cases that need a part of 0.4.0, and run only by their names.
- * @type {Map<string, Case>}
- */
-const WITH_RELEASE = new Map([
-  ['member-old-carrier', members.releasedCarrier],
-  ['member-old-registry', members.releasedRegistry],
-]);
-
-export const CASES = new Map([...STEADY, ...MINORITY, ...FAULTS, ...WITH_RELEASE]);
+export const CASES = new Map([...STEADY, ...MINORITY, ...FAULTS]);

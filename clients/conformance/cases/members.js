@@ -1,6 +1,6 @@
 /** Member rules: the users of a topic, and the events of their arrivals and departures. */
 import assert from 'node:assert/strict';
-import { MEMBERSHIPS_MAX, RELEASED_GATEWAY } from '../harness/cluster.js';
+import { MEMBERSHIPS_MAX } from '../harness/cluster.js';
 import { MemberRule } from '../harness/member-rule.js';
 import { APP } from '../harness/testbed.js';
 import { becomes, eventually, show } from '../harness/time.js';
@@ -196,56 +196,6 @@ export async function endsOfSessions(trial) {
 
   await testbed.retire(['relayed']);
   await rule.hasEvents(topic, [...stayOf(client), ...stayOf(client)]);
-  await service.listsUsers(topic, []);
-}
-
-/** @param {Trial} trial */
-export async function releasedCarrier(trial) {
-  const { service, cluster, testbed } = trial;
-  const { relay } = testbed;
-  const moveTo = (/** @type {string} */ gateway) => {
-    relay.lead(cluster.gateway(gateway).api);
-    relay.cut();
-    relay.mend();
-  };
-  trial.defer(() => moveTo('gw-1'));
-
-  const server = await testbed.startWith({ SWITCHBOARD_APIS: relay.url });
-  trial.defer(() => server.process.kill());
-  const client = await trial.open(server).registered();
-  const { rule, topic } = await occupy(trial, client);
-
-  const { connections } = relay;
-  moveTo(RELEASED_GATEWAY);
-  await eventually('the worker passes the old gateway by', () => relay.connections >= connections + 2);
-  assert.notEqual(await service.carrier(client), RELEASED_GATEWAY);
-  moveTo('gw-1');
-  const witness = await trial.open(server).registered();
-  await assertStayed(rule, topic, client, witness);
-  witness.drop();
-
-  moveTo(RELEASED_GATEWAY);
-  await isUnknown(service, topic, client);
-  assert.equal(await service.carrier(await client.registered()), RELEASED_GATEWAY);
-  await trial.pushes.deliver(service, { topic }, [client]);
-
-  moveTo('gw-1');
-  await service.listsUsers(topic, [client.user]);
-}
-
-/** @param {Trial} trial */
-export async function releasedRegistry(trial) {
-  const { service } = trial;
-  const rule = await MemberRule.watch(trial);
-  const topic = rule.topic('room');
-  await rule.set([]);
-
-  const client = await trial.connect('single');
-  await client.join(topic);
-  await isUnknown(service, topic, client);
-  await trial.pushes.deliver(service, { topic }, [client]);
-
-  await client.succeed('leave', { topic });
   await service.listsUsers(topic, []);
 }
 

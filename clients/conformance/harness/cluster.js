@@ -12,9 +12,6 @@ export const PUSH_BYTES_MAX = 65_536;
 /** Memberships of each app, in a run that tests their limit. */
 export const MEMBERSHIPS_MAX = 30;
 
-/** Gateway that runs the released program, in a run that has one. */
-export const RELEASED_GATEWAY = 'gw-3';
-
 /** Variables of the suite, without the caller's own settings of Switchboard. */
 export const ENVIRONMENT = Object.fromEntries(
   Object.entries(process.env).filter(([variable]) => !/^SWITCHBOARD_(?!LOG$)/.test(variable)),
@@ -29,7 +26,6 @@ const NUMBERS = [1, 2, 3];
 /**
  * @typedef {object} ClusterOptions
  * @property {boolean} [limitsMembers] whether `MEMBERSHIPS_MAX` applies
- * @property {string} [releasedProgram] program of `RELEASED_GATEWAY`
  */
 
 export class Cluster {
@@ -37,7 +33,6 @@ export class Cluster {
   key = `swk_${randomBytes(32).toString('base64url')}`;
   #tokenSecret = randomBytes(32).toString('base64url');
   #program;
-  #releasedProgram;
   #folder;
 
   /**
@@ -48,9 +43,8 @@ export class Cluster {
    * @param {number} nodeCount
    * @param {ClusterOptions} [options]
    */
-  constructor(program, network, folder, nodeCount, { limitsMembers, releasedProgram = program } = {}) {
+  constructor(program, network, folder, nodeCount, { limitsMembers } = {}) {
     this.#program = program;
-    this.#releasedProgram = releasedProgram;
     this.#folder = folder;
     writeFileSync(join(folder, 'cluster.secret'), randomBytes(32).toString('base64url'), { mode: 0o600 });
     writeFileSync(join(folder, 'first.key'), this.key, { mode: 0o600 });
@@ -146,9 +140,8 @@ export class Cluster {
       'push-bytes-max': `${PUSH_BYTES_MAX}B`,
       ...settings,
     }).map(([flag, value]) => `--${flag}=${value}`);
-    const program = name === RELEASED_GATEWAY ? this.#releasedProgram : this.#program;
     return {
-      process: new Process(name, [program, role, ...flags], ENVIRONMENT, this.#folder),
+      process: new Process(name, [this.#program, role, ...flags], ENVIRONMENT, this.#folder),
       api: `http://${host}:${PORTS.api}`,
     };
   }

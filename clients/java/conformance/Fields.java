@@ -49,7 +49,7 @@ final class Fields {
         calls.put("getUsers", () -> service.users(names).get());
         calls.put("getConnection", () -> service.connection(NAME).get());
         calls.put("getTopic", () -> service.topic(NAME).get());
-        calls.put("listTopicMembers", () -> service.subscribers(NAME).get());
+        calls.put("listTopicMembers", () -> service.members(NAME).get());
         calls.put("listTopicUsers", () -> service.topicUsers(NAME).get());
         calls.put("listRuleTopics", () -> service.ruleTopics(NAME).get());
         calls.put("listUserTopics", () -> service.userTopics(NAME).get());
@@ -67,7 +67,7 @@ final class Fields {
 
     private static Object firstEvent(Service service) {
         try (Watch watch = service.watch(WatchOptions.defaults().after(0)).join()) {
-            return watch.changes().iterator().next();
+            return watch.iterator().next();
         }
     }
 

@@ -118,7 +118,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
       if (wasFrozen) this._connector._link?._thawed();
       this.probe();
     });
-    this._suspendAtPageHide(WILL_RESUME);
+    this._suspendAtPageHide();
 
     this._connector._start();
     this._lost('connecting', { code: 0, reason: 'connect called' });
@@ -338,11 +338,11 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
     const isPositioned = this._streams._welcomed(link, frame.user);
     this._state = 'connected';
     this._connected = event;
-    this._suspendAtPageHide(frame.reload_ms ? PAGE_HIDDEN : WILL_RESUME);
+    this._suspendAtPageHide();
 
     this._use(link, arrival._isOtherUser);
     for (const settle of this._waiting) settle();
-    this._topics._welcomed(link, arrival, this._isResuming && frame.missed !== undefined);
+    this._topics._welcomed(link, arrival, this._isResuming);
 
     this._emit('connected', event);
     // Only `connect` can start the inbox, and an opaque token shows its user no sooner than this.
@@ -470,14 +470,14 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
   }
 
   /** The listener is added anew, so that those of the application can still send messages. */
-  private _suspendAtPageHide(code: number): void {
+  private _suspendAtPageHide(): void {
     this._ignorePageHide();
     this._ignorePageHide = onPageHide(() => {
       this._session._save(this._topics._saved(), this._streams._saved());
       // The user may log out before this page returns from the back/forward cache.
       this._credentials._expire();
       // Without a storage, the next page can't resume.
-      this._suspend(HIDDEN_MS, this._store && code);
+      this._suspend(HIDDEN_MS, this._store && PAGE_HIDDEN);
     });
   }
 }

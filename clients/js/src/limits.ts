@@ -94,7 +94,7 @@ export const POST_FRAMES = 100;
 /** Longest pause before a failed POST request is repeated for the first time. */
 export const POST_PAUSE_MS = 100;
 
-/** Frames per second that a gateway allows, if its `welcome` names no limit. */
+/** Frames per second that a gateway allows, until its `welcome` names the limit. */
 export const FRAMES_PER_S = 100;
 
 /** Messages per second that a gateway lets a connection publish. It allows bursts of twice that. */

@@ -93,7 +93,7 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
       measure(network, Date.now() - openedAt);
     } else if (frame.type === 'welcome') {
       link._calls._bytesMax = Math.min(frame.answer_bytes_max ?? Infinity, frameBytesMax);
-      if (frame.frames_per_s) link._pacer._bucket._rate = frame.frames_per_s;
+      link._pacer._bucket._rate = frame.frames_per_s;
       liveness = watchLiveness(frame, network, {
         _ask: () => link._write({ ...PROBE, id: 0 }, true),
         _suspect(isSuspect) {

@@ -21,16 +21,13 @@ export interface WelcomeFrame {
   revision: number;
   resume?: string | null;
   resumed: boolean;
-  /** Absent from gateways that do not report the decisions of services either. */
-  missed?: boolean;
+  missed: boolean;
   heartbeat_ms: number;
   timeout_ms: number;
-  /** Absent from gateways that send no calls. */
+  /** Present if the client gets calls. */
   answer_bytes_max?: number;
-  /** Limit of the client's frames. Absent from gateways before 0.4.0. */
-  frames_per_s?: number;
-  /** Absent from gateways that do not know `PAGE_HIDDEN`. */
-  reload_ms?: number;
+  /** Limit of the client's frames. */
+  frames_per_s: number;
   warning?: string;
 }
 

@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { type Call, HandlerError, type Switchboard, type SwitchboardError } from 'switchboard-client';
 
 import { network } from './fake-fetch.js';
-import { type FakeSocket, latest, pass, push, reconnect, settled, sockets, start, useFakeTime } from './fake-gateway.js';
+import { type FakeSocket, latest, pass, push, reconnect, settled, sockets, start, useFakeTime, WELCOME } from './fake-gateway.js';
 
 useFakeTime();
 
@@ -217,7 +217,7 @@ test('an event stream posts its answers, within the limit of a post', async () =
   network.hasStreams = true;
   const [client] = await start({ transports: ['sse'] });
   client.handle('work', (length: number) => 'x'.repeat(length));
-  const welcome = { type: 'welcome', user: 'alice', heartbeat_ms: 25_000, timeout_ms: 10_000, answer_bytes_max: 65_536 };
+  const welcome = { ...WELCOME, answer_bytes_max: 65_536 };
   network.streams[0]?.emit({ type: 'opened', secret: 's', frame_bytes_max: 1000 }, HELLO, welcome);
   network.streams[0]?.emit(call('a', 'work', { data: 1000 }), call('b', 'work', { data: 1 }));
   await settled();

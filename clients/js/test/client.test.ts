@@ -232,7 +232,8 @@ test('no push follows the end of a subscription', async () => {
   await latest().end(1006);
   await pass(250);
   await latest().welcome({ resumed: true });
-  assert.deepEqual(latest().frames('unsubscribe')[0]?.topics, ['room'], 'the old gateway may not have read it');
+  await latest().confirmProbe();
+  assert.deepEqual(latest().frames('unsubscribe').at(-1)?.topics, ['room'], 'the old gateway may not have read it');
 });
 
 test('presence is a live map, also across a reconnect', async () => {
@@ -328,14 +329,14 @@ test('no reconnect delay skips the end of the resume window', async () => {
 test('every kind of loss makes `resumed` false and `missed` true', async () => {
   const [client] = await start();
   const [connected, subscribed] = [continuity(client), continuity(client.subscribe('room'))];
-  const welcomes = [{ missed: false }, { resumed: true, missed: false }, { resumed: true, missed: true }, { resumed: true }, {}];
+  const welcomes = [{ missed: false }, { resumed: true, missed: false }, { resumed: true, missed: true }, {}];
   for (const welcome of welcomes) {
     if (welcome !== welcomes[0]) await reconnect();
     await latest().welcome(welcome);
     await latest().confirmAll();
   }
   await latest().receive({ type: 'rebound', connection: 'c-2', revision: 2 });
-  assert.deepEqual(connected, ['new', 'resumed', 'missed', 'resumed', 'missed', 'missed']);
+  assert.deepEqual(connected, ['new', 'resumed', 'missed', 'missed', 'missed']);
   assert.deepEqual(subscribed, connected);
 });
 

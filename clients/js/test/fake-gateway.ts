@@ -9,6 +9,17 @@ import { fakeFetch, network } from './fake-fetch.js';
 type Frame = Record<string, unknown>;
 type Listener = (event: Frame) => void;
 
+/** Fields that every `welcome` has. */
+export const WELCOME = {
+  type: 'welcome',
+  user: 'alice',
+  resumed: false,
+  missed: false,
+  heartbeat_ms: 25_000,
+  timeout_ms: 10_000,
+  frames_per_s: 100,
+};
+
 /** Sockets that the client has opened, the oldest first. */
 export const sockets: FakeSocket[] = [];
 
@@ -60,8 +71,7 @@ export class FakeSocket {
   async welcome(fields: Frame = {}): Promise<Frame | undefined> {
     await this.receive({ type: 'hello', heartbeat_ms: 25_000, timeout_ms: 10_000, frame_bytes_max: 65_536 });
     const connect = this.sent.at(-1);
-    const times = { heartbeat_ms: 25_000, timeout_ms: 10_000 };
-    await this.receive({ type: 'welcome', connection: 'c-1', user: 'alice', resume: 'again', resumed: false, ...times, ...fields });
+    await this.receive({ ...WELCOME, connection: 'c-1', resume: 'again', ...fields });
     return connect;
   }
 
@@ -73,6 +83,11 @@ export class FakeSocket {
   /** Confirms the last request of this type. */
   async confirm(type: string, fields: Frame = {}): Promise<void> {
     await this.receive({ type: 'ok', re: this.frames(type).at(-1)?.id, revision: 1, ...fields });
+  }
+
+  /** Answers the probe with which a returning client awaits the decisions of services. */
+  async confirmProbe(): Promise<void> {
+    await this.confirm('unsubscribe');
   }
 
   /** Answers all new requests, and those that follow. `refuse` may name the code of an error. */

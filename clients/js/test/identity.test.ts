@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { continuity, jwt, latest, pass, push, reconnect, settled, sockets, start, useFakeTime } from './fake-gateway.js';
+import { continuity, jwt, latest, pass, push, reconnect, settled, sockets, start, useFakeTime, WELCOME } from './fake-gateway.js';
 
 useFakeTime();
 
@@ -80,8 +80,9 @@ test('a token is replaced on demand, and a refused one is not kept', async () =>
   await reconnect();
   await latest().receive({ type: 'hello', frame_bytes_max: 65_536 });
   await client.refresh('third');
-  await latest().receive({ type: 'welcome', user: 'alice', heartbeat_ms: 25_000, timeout_ms: 10_000 });
-  assert.deepEqual(latest().sent.map(({ type, token }) => [type, token]), [['connect', 'second'], ['refresh', 'third']]);
+  await latest().receive(WELCOME);
+  const withTokens = latest().sent.filter(({ token }) => token);
+  assert.deepEqual(withTokens.map(({ type, token }) => [type, token]), [['connect', 'second'], ['refresh', 'third']]);
 });
 
 test('forbidden topics cause one renewal, and stay forbidden only if that does not help', async () => {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
 
-import { latest, pass, push, sockets, start, stream, useFakeTime } from './fake-gateway.js';
+import { latest, pass, push, sockets, start, stream, useFakeTime, WELCOME } from './fake-gateway.js';
 
 useFakeTime();
 
@@ -95,7 +95,7 @@ test('a welcome that was on its way when the network changed proves nothing', as
   const [client] = await start();
   await latest().receive({ type: 'hello', frame_bytes_max: 65_536 });
   client.probe();
-  await latest().receive({ type: 'welcome', user: 'alice', heartbeat_ms: 25_000, timeout_ms: 10_000 });
+  await latest().receive(WELCOME);
   assert.ok((await untilReconnect()) < 4);
 });
 

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 
 import { Switchboard, type SwitchboardError } from 'switchboard-client';
 
-import { FakeSocket, latest, pass, push, reconnect, settled, start, useFakeTime } from './fake-gateway.js';
+import { FakeSocket, latest, pass, push, reconnect, settled, start, useFakeTime, WELCOME } from './fake-gateway.js';
 
 useFakeTime();
 
@@ -34,15 +34,15 @@ function assertWithin(rate: number, burst: number, type?: string): void {
 }
 
 test('the flush after an outage stays below the rate, together with replies and subscriptions', async () => {
-  for (const rate of [undefined, 400]) {
+  for (const rate of [100, 400]) {
     const [client] = await start();
     client.on('push', ({ seq, reply }) => { reply(seq); });
     for (const topic of numbers(60)) client.subscribe(String(topic), { token: 'own' });
     const results = numbers(450).map((number) => outcome(client.send('cursor', number)));
     await latest().welcome({ frames_per_s: rate });
     await latest().receive(...numbers(150).map((number) => push(number + 1, { ack: true })));
-    await serve(rate ? 2000 : 7000);
-    assertWithin(rate ?? 100, rate ?? 100);
+    await serve(rate === 400 ? 2000 : 7000);
+    assertWithin(rate, rate);
     assert.deepEqual(sentData('send'), numbers(450));
     assert.deepEqual([latest().frames('ack').length, latest().frames('subscribe').length], [150, 60]);
     assert.deepEqual(new Set(await Promise.all(results)), new Set(['ok']));
@@ -191,7 +191,7 @@ test('no message or status is written before welcome: at the start, after a loss
     client.setStatus(round);
     await pass(200);
     assert.deepEqual(socket.sent.map(({ type }) => type), ['connect']);
-    await socket.receive({ type: 'welcome', user: 'alice', heartbeat_ms: 25_000, timeout_ms: 10_000 });
+    await socket.receive(WELCOME);
     await socket.confirmAll();
     // During a move, the message goes over the old connection.
     assert.deepEqual([sentData('status'), sentData('publish')], [[round], begin === drain ? [] : [round]]);

@@ -56,7 +56,7 @@ test('a reloaded page resumes, and still loads its state', async () => {
   await latest().receive(push(1), push(2));
   assert.equal(items.size, 0, 'a duplicate of the tab would take the state');
   load('reload');
-  assert.equal(latest().closeCode, 4200);
+  assert.equal(latest().closeCode, 4210);
   const { events, connected, resume } = await open();
   await latest().receive(push(2), push(3));
   assert.deepEqual([resume, connected, events.slice(2), items.size], [{ token: 'again', seq: 2 }, ['new'], ['push 3'], 0]);
@@ -201,12 +201,6 @@ test('a page that returns from the back/forward cache resumes, and leaves no sta
   await pass(500);
   assert.deepEqual((await latest().welcome(RESUMED))?.resume, { token: 'again', seq: 0 });
   assert.deepEqual([connected, items.size], [['new', 'resumed'], 0]);
-});
-
-test('a page tells a gateway that knows the code that it goes away', async () => {
-  await open({}, { reload_ms: 3500 });
-  load('navigate');
-  assert.equal(latest().closeCode, 4210);
 });
 
 for (const storage of [undefined, null]) {

@@ -30,6 +30,7 @@ test('each kind of frame moves the position that the next connection brings', as
   await latest().receive(synced('p0', 'ended'), { type: 'gap', topic: 'ended', reason: 'not_stored' });
   await reconnect();
   const { topics, inbox_since: inbox, since } = (await latest().welcome()) ?? {};
+  await latest().confirmProbe();
   assert.deepEqual([topics, inbox, since], [['plain'], 'g', { room: 'p1', 'of the token': 'q' }]);
   assert.deepEqual(requests(), [[['room', 'plain'], { room: 'p1' }, undefined]]);
   assert.deepEqual(news, [
@@ -49,7 +50,7 @@ test('a resumed topic is rewound only if it has been silent, and nothing comes t
   await reconnect();
   await latest().welcome({ resumed: true, missed: false });
   await latest().receive(stored(3, 'early'));
-  await latest().confirm('unsubscribe');
+  await latest().confirmProbe();
   assert.deepEqual(requests(), [[['early', 'late'], { late: 'p2' }, undefined]]);
   const ok = { type: 'ok', re: latest().frames('subscribe')[0]?.id };
   await latest().receive(stored(4, 'late'), ok, { ...stored(4, 'late'), seq: 5 });
@@ -81,12 +82,14 @@ test('`since` and `last` are asked until the stream has begun, each `last` in a 
   for (let round = 0; round < 2; round += 1) {
     await reconnect();
     const { topics, inbox_last: last } = (await latest().welcome()) ?? {};
+    if (round > 0) await latest().confirmProbe();
     assert.deepEqual([topics, last, requests()], [['d'], 3, [[['a'], undefined, 5], ...rest]]);
     await latest().confirmAll();
   }
   await latest().receive(stored(1), stored(2, 'a'));
   await reconnect();
   const { inbox_since: since, inbox_last: last } = (await latest().welcome()) ?? {};
+  await latest().confirmProbe();
   assert.deepEqual([since, last, requests()[0]], ['p1', undefined, [['a', 'c', 'd'], { a: 'p2', c: 'x' }, undefined]]);
 });
 
@@ -229,6 +232,7 @@ test('another user gets no position of the former one, also if the token shows n
       await pass(0);
     }
     const { inbox_since: inbox, since } = (await latest().welcome({ user: sub })) ?? {};
+    if (isOpaque) await latest().confirmProbe();
     assert.deepEqual([inbox, since, requests(), pushes(events)], [undefined, undefined, [[['room'], undefined, undefined]], [1, 2]]);
     client.disconnect();
   }

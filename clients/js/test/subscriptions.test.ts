@@ -5,7 +5,7 @@ import { test } from 'node:test';
 
 import type { Switchboard } from 'switchboard-client';
 
-import { continuity, latest, pass, push, reconnect, settled, start, useFakeTime } from './fake-gateway.js';
+import { continuity, latest, pass, push, reconnect, settled, start, useFakeTime, WELCOME } from './fake-gateway.js';
 
 useFakeTime();
 
@@ -38,7 +38,7 @@ test('a topic that the old gateway confirms during a move has missed pushes', as
   await latest().receive({ type: 'hello', frame_bytes_max: 65_536 });
   const events = continuity(client.subscribe('late'));
   await old.confirmAll();
-  await latest().receive({ type: 'welcome', user: 'alice', ...RESUMED, heartbeat_ms: 25_000, timeout_ms: 10_000 });
+  await latest().receive({ ...WELCOME, ...RESUMED });
   await latest().confirmAll();
   assert.deepEqual(events, ['new', 'missed']);
 });

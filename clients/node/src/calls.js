@@ -26,9 +26,6 @@ const GRACE_MS = 5000;
 /** Statuses with which a process or a proxy refuses a request before it passes anything on. */
 const REFUSALS = [301, 302, 307, 308, 400, 401, 403, 404, 405, 407, 411, 413, 414, 415, 421, 431];
 
-/** Start of the message with which all releases without calls answer these routes. */
-const NO_ROUTE = 'there is no route';
-
 /**
  * @typedef {object} CallTerms
  * @property {readonly string[]} [devices] only a connection of these devices; an empty list means
@@ -218,7 +215,7 @@ function ofAnswer(answer) {
  */
 function ofFailure(error) {
   if (!(error instanceof SwitchboardError)) throw error;
-  const { code, status, message, body } = error;
+  const { code, status, body } = error;
   const applied = body.error?.applied;
 
   // Without a response, only a request that had no connection is `unavailable`.
@@ -235,11 +232,6 @@ function ofFailure(error) {
     return { result: notSent(body.reason ?? fallback, error), retry: retryOf(body) };
   }
   if (status === 429) return final(notSent(fallback, error));
-
-  if (code === 'not_found' && message?.startsWith(NO_ROUTE)) {
-    const why = 'the server knows no calls; upgrade it';
-    return { result: notSent('no_calls', new SwitchboardError(code, why, error)), retry: 'elsewhere' };
-  }
 
   if (REFUSALS.includes(status)) throw error;
   return final(unknown('no_response', error));

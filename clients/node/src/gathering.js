@@ -119,25 +119,14 @@ class Batch {
   }
 
   /**
-   * Takes a line of the response: one result, or from a process of 0.4.0 all of them.
+   * Takes a line of the response, which has the result of one item.
    * @param {any} line
    */
   takeLine(line) {
-    const { sent } = this;
-    const item = sent[line.index];
-    if (item) {
-      this.#answer(item, line);
-    } else if (line.results?.length === sent.length) {
-      for (const [index, each] of sent.entries()) this.#answer(each, line.results[index]);
-    }
-  }
+    const item = this.sent[line.index];
+    if (!item) return;
 
-  /**
-   * @param {Item} item
-   * @param {any} result
-   */
-  #answer(item, result) {
-    this.unanswered.get(item)?.resolve(result);
+    this.unanswered.get(item)?.resolve(line);
     this.unanswered.delete(item);
   }
 }
@@ -290,7 +279,7 @@ export class Gatherer {
     } catch (error) {
       if (!(error instanceof SwitchboardError) || isTransient(error)) throw error;
 
-      // Nothing was pushed. The cause is an earlier release, a limit, a proxy or a malformed item.
+      // Nothing was pushed. The cause is a limit, a proxy or a malformed item.
       const itemsMax = Math.min(this.#itemsMax(), error.status === 413 ? Math.floor(items.length / 2) : 1);
       this.#lowered = { itemsMax, until: performance.now() + REFUSAL_MS };
       batch.isMalformed = error.status === 400;

@@ -8,6 +8,7 @@ const TERMS = ['ack', 'timeoutMs', 'ttlMs', 'store', 'devices', 'except', 'rateP
 const PUSH = ['data', 'event', ...TERMS];
 const RANGE = ['since', 'last', 'limit'];
 const CONNECTIONS = ['connections', 'connectionId'];
+// A registry has no listener, so the server behind such a URL would wait in vain.
 const DELIVERY = ['deliverUrl', 'deliverSecret', 'deliverBatches'];
 const CLUSTER = ['apis', 'key', 'app', 'ca'];
 // Without `application`, whose near misses, such as `applicationId`, are properties of the caller.
@@ -44,14 +45,12 @@ export const NAMES = {
   rule: { known: [...CALL, 'topics', 'users', 'count', 'ageMs', 'bytes'] },
   memberRule: { known: [...CALL, 'topics', 'graceMs'], unsupported: ['users'] },
   removal: { known: CALL },
-  // Without `topic`, because programs that are older than that option may pass `topics` of their own.
-  watch: { known: ['after', 'types', 'user', 'prefix', 'offlineAfterMs', 'signal'] },
-  memberWatch: { known: ['topic'] },
+  watch: { known: ['after', 'types', 'user', 'prefix', 'topic', 'offlineAfterMs', 'signal'] },
   signer: { known: ['secret', 'privateKey', 'keyId', 'app', 'audience', 'issuer'], unsupported: ['ttlMs'] },
   rights: { known: ['ttlMs', 'topics', 'subscribe', 'publish', 'follow', 'presence', 'device', 'meta', ...POLICY, 'handover'] },
   lifetime: { known: ['ttlMs'] },
   verifier: { known: ['toleranceMs'] },
-  registry: { known: [...PROCESS, ...DELIVERY, ...CALLBACKS, 'onMessage'] },
+  registry: { known: [...PROCESS, ...CALLBACKS, 'onMessage'], unsupported: DELIVERY },
   adapter: {
     known: [...PROCESS, ...CALLBACKS, 'user', 'targeted', 'requestsTimeout', 'joinWaitMs', 'onMissed'],
     unsupported: [...DELIVERY, 'onMessage', 'parser'],

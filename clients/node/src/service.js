@@ -102,8 +102,6 @@ const PAGE = 1000;
 /** Longest wait of the cluster for the reports of its processes after a new member rule. */
 const MEMBER_RULE_WAIT_MS = 3000;
 
-const MEMBER_TYPES = /member\.(joined|left)|topic\.(occupied|vacated)/;
-
 /** Client of one cluster and app. Keep one for the whole process. */
 export class Service {
   #cluster;
@@ -547,7 +545,6 @@ export class Service {
    */
   async watch(options = {}) {
     checkNames(options, NAMES.watch);
-    if (MEMBER_TYPES.test(String(options.types))) checkNames(options, NAMES.memberWatch);
 
     const after = options.after ?? (await this.#lookUpWatched(options)).revision;
     return new Watch(this.#cluster, `${after}`, options);

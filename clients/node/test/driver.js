@@ -3,9 +3,7 @@
  * Names in these lines are in snake case.
  */
 import { once } from 'node:events';
-import { createServer } from 'node:http';
 import { createInterface } from 'node:readline';
-import { json } from 'node:stream/consumers';
 import { HandlerError, Registry, Service, TokenSigner, WebhookVerifier } from 'switchboard-service';
 
 /** @type {Record<string, any>} */
@@ -35,12 +33,9 @@ const operations = {
     void (objects.watch = (await objects.service.watch(options))[Symbol.asyncIterator]()),
   'watch.next': async () => (await objects.watch.next()).value,
   'registry.calls': () => calls.splice(0),
-  'registry.deliver': (body) => objects.registry.deliver(body),
   'registry.connect': (user, kind, options) =>
     objects.registry.mayServe((registrations[user] = objects.registry.register(user, client(user, kind), options))),
-  'registry.unregister': (user) => objects.registry.unregister(registrations[user]),
   'registry.owner': (user) => registrations[user].owner,
-  'registry.serve': serve,
   'background.start': (call, args, options) => {
     const caller = new AbortController();
     const result = run({ call, args, options: { ...options, signal: caller.signal } });
@@ -51,17 +46,6 @@ const operations = {
   'background.cancel': (index) => (background[index]?.cancel(), background[index]?.result.catch((reason) => reason)),
   'registry.connect_strictly': (user, kind) => objects.registry.registered(objects.registry.register(user, client(user, kind))),
 };
-
-/** Serves a `deliverUrl`, and returns it. */
-async function serve() {
-  const server = createServer(async (request, response) => {
-    const caller = new AbortController();
-    response.on('close', () => caller.abort());
-    response.end(JSON.stringify(await objects.registry.deliver(await json(request), caller.signal)));
-  });
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  return `http://127.0.0.1:${/** @type {import('node:net').AddressInfo} */ (server.address()).port}/`;
-}
 
 /**
  * Handler that does what the event of a call says.
@@ -80,15 +64,13 @@ async function answer(user, { id, event, data, granted }, signal) {
 
 /**
  * @param {string} user
- * @param {'plain' | 'acks' | 'silent' | 'answers'} kind
+ * @param {'plain' | 'acks' | 'answers'} kind
  * @returns {import('switchboard-service').Client}
  */
 function client(user, kind) {
   /** @type {import('switchboard-service').Client['ask']} */
-  const ask = async ({ data }, signal) => {
+  const ask = async ({ data }) => {
     calls.push([user, 'ask', data]);
-    if (kind === 'silent') await once(signal, 'abort');
-    signal.throwIfAborted();
     return { read: data };
   };
   return {

@@ -20,6 +20,5 @@ describe('an example does its duties', { concurrency: 2 }, () => {
 
   test('OCPP', () => check('node examples/own-servers/ocpp/server.js', '--ocpp'));
 
-  test('delivery by HTTP', () =>
-    check('env SWITCHBOARD_API=$SWITCHBOARD_APIS NAME=chat-$HOST node examples/node/server.js', '--path', '/ws', 'write'));
+  test('echo', () => check('node examples/node/server.js', '--path', '/ws'));
 });

@@ -1,7 +1,6 @@
 /**
  * Gathering of concurrent pushes, seen by a proxy and by clients. `API` is a cluster's URL, and
- * `CLIENTS` the address for clients of a gateway. `LIMITED_API` takes 3 items in a batch, and
- * `RELEASED_API` runs an earlier release.
+ * `CLIENTS` the address for clients of a gateway. `LIMITED_API` takes 3 items in a batch.
  */
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
@@ -21,14 +20,14 @@ import { Service, SwitchboardError } from 'switchboard-service';
  * @typedef {{ status: number, body: string }} Answer
  */
 
-const { API = '', CLIENTS, LIMITED_API, RELEASED_API } = process.env;
+const { API = '', CLIENTS, LIMITED_API } = process.env;
 const patienceMs = Number(process.env.PATIENCE) * 1000;
 
 /** Options of a push whose outcome is not `stale` after a late read on a busy machine. */
 const CACHED = /** @type {const} */ ({ consistency: 'cached' });
 
-/** @type {(name: string, run: (t: TestContext) => Promise<void>, skip?: boolean) => unknown} */
-const test = (name, run, skip) => nodeTest(name, { timeout: 2 * patienceMs, skip }, run);
+/** @type {(name: string, run: (t: TestContext) => Promise<void>) => unknown} */
+const test = (name, run) => nodeTest(name, { timeout: 2 * patienceMs }, run);
 
 /** @param {number} count */
 const range = (count) => [...Array(count).keys()];
@@ -88,7 +87,7 @@ async function connect(t) {
     return frames;
   };
   // A push through the same process then finds the client also with `CACHED`.
-  for (const api of [API, LIMITED_API, RELEASED_API]) if (api) await (await fetch(`${api}/v1/users/${user}`)).text();
+  for (const api of [API, LIMITED_API]) await (await fetch(`${api}/v1/users/${user}`)).text();
   return { user, connection, read, data: async (count = 1) => (await read(count)).map(({ data }) => data) };
 }
 
@@ -292,9 +291,9 @@ test('an item beyond the rate limit is repeated alone, after the pause of the AP
   const { service, sizes } = await proxied(t, async ({ size, forward }) => {
     const answer = await forward();
     if (size === 1) return answer;
-    // The response gets the form of 0.4.0.
-    const [, ...others] = answer.body.trim().split('\n').map((line) => JSON.parse(line));
-    return { status: 200, body: JSON.stringify({ results: [{ error, status: 429 }, ...others] }) };
+    const lines = answer.body.trim().split('\n').map((line) => JSON.parse(line));
+    const limited = lines.map((line) => JSON.stringify(line.index === 0 ? { index: 0, error, status: 429 } : line));
+    return { status: 200, body: `${limited.join('\n')}\n` };
   });
   const began = performance.now();
   assert.deepEqual([outcomes(await burst(service, 'nobody', 3)), sizes()], [['offline'], [3, 1]]);
@@ -371,19 +370,6 @@ test('a proxy that forbids the route gets single requests', async (t) => {
   ])
     assert.deepEqual([outcomes(await burst(service, 'nobody', 2)), sizes()], [['offline'], expected]);
 });
-
-test(
-  'an earlier release beside this one gets single requests',
-  async (t) => {
-    let turn = 0;
-    const { service, sizes } = await proxied(t, ({ forward }) => forward(turn++ % 2 ? RELEASED_API : API));
-    const client = await connect(t);
-    for (const expected of [[4], [4, 1, 1, 1, 1], [1, 1, 1, 1]])
-      assert.deepEqual([outcomes(await burst(service, client.user, 4)), sizes()], [['delivered'], expected]);
-    await assertOnce(client, 4, 4, 4);
-  },
-  !RELEASED_API,
-);
 
 test('a call returns before the others have their results, and only those go again', async (t) => {
   const { service, arrivals, seen, sizes } = await proxied(t, ({ size, forward }) =>

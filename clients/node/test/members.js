@@ -1,7 +1,6 @@
-/** Member rules: the methods of a service, a registry with a `deliverUrl`, and odd rooms. */
+/** Member rules: the methods of a service, and odd rooms. */
 import assert from 'node:assert/strict';
 import { createServer } from 'node:http';
-import { text } from 'node:stream/consumers';
 import { test } from 'node:test';
 import { Service } from 'switchboard-service';
 import { connect, listen, openReadyServer } from './socket-io-testbed.js';
@@ -80,31 +79,6 @@ test('a watch of topics starts with a lookup that a key with patterns may make',
   await reader.watch({ types: ['member.joined'], topic: 'acme:*' });
   await reader.watch({ types: ['member.joined'], topic: 'acme:*', user: 'acme:ann' });
   assert.deepEqual([...new Set(paths)], ['/v1/topics/acme:-', '/v1/users/acme:ann']);
-});
-
-test('a registry with a deliverUrl has members, and passes by an address that refuses them', LIMIT, async (t) => {
-  await setRule(t, ['desk:*']);
-  let refusals = 0;
-  const refusing = await serve(t, async (request, response) => {
-    const body = await text(request);
-    if (body.includes('join_member')) {
-      refusals++;
-      return void response.writeHead(400).end('{"error":{"code":"bad_request","message":"unknown variant"}}');
-    }
-
-    const headers = { 'Content-Type': 'application/json' };
-    const answer = await fetch(`${apis[0]}${request.url}`, { method: request.method, headers, body });
-    response.writeHead(answer.status, headers).end(await answer.text());
-  });
-  const deliverUrl = await serve(t, (_, response) => void response.end('{}'));
-
-  const { registry } = openRegistry(t, { apis: [refusing, ...apis], deliverUrl });
-  const { registration } = await connectClient(registry, 'desk-ann', ['desk:1']);
-  await listed('desk:1', ['desk-ann']);
-  assert.ok(refusals > 0);
-
-  registry.unregister(registration);
-  await listed('desk:1', []);
 });
 
 test('the adapter lists rooms of middlewares, numbers and namespaces, but no targeted ID', LIMIT, async (t) => {

@@ -111,25 +111,23 @@ test('connectionStateRecovery sends no emit of a socket to other servers', LIMIT
   assert.deepEqual(listener.events, [['room']]);
 });
 
-for (const way of ['a stream', 'a deliverUrl']) {
-  test(`the receivers of an aborted and an expired push get missed, with ${way}`, LIMIT, async (t) => {
-    const receiver = openRegistry(t).registry;
-    const aborted = await connectClient(receiver, `aborted with ${way}`);
-    const expired = await connectClient(receiver, `expired with ${way}`);
-    const relay = await openRelay(t);
-    relay.refuses = true;
-    const { registry, log } = openRegistry(t, { apis: relay.url, deliverUrl: way === 'a stream' ? undefined : relay.url });
+test('the receivers of an aborted and an expired push get missed', LIMIT, async (t) => {
+  const receiver = openRegistry(t).registry;
+  const aborted = await connectClient(receiver, 'aborted');
+  const expired = await connectClient(receiver, 'expired');
+  const relay = await openRelay(t);
+  relay.refuses = true;
+  const { registry, log } = openRegistry(t, { apis: relay.url });
 
-    await assert.rejects(registry.pushToUser(`aborted with ${way}`, { data: 1 }, { signal: abortSoon() }));
-    await registry.pushToUser(`expired with ${way}`, { data: 1 }, { deadlineMs: 1 });
-    await registry.pushToTopic('no\nname', { data: 1 }, { deadlineMs: 1 });
-    relay.refuses = false;
+  await assert.rejects(registry.pushToUser('aborted', { data: 1 }, { signal: abortSoon() }));
+  await registry.pushToUser('expired', { data: 1 }, { deadlineMs: 1 });
+  await registry.pushToTopic('no\nname', { data: 1 }, { deadlineMs: 1 });
+  relay.refuses = false;
 
-    await eventually(() => assert.ok(aborted.missed && expired.missed));
-    await registry.close();
-    assert.match(log.join(), /1 push may be lost.*2 pushes may be lost/);
-  });
-}
+  await eventually(() => assert.ok(aborted.missed && expired.missed));
+  await registry.close();
+  assert.match(log.join(), /1 push may be lost.*2 pushes may be lost/);
+});
 
 test('a close without the cluster says that the receivers get no notice', LIMIT, async (t) => {
   const relay = await openRelay(t);

@@ -8,15 +8,15 @@ import { LIMIT, PATIENCE_MS, apis, connectClient, eventually, openRegistry } fro
 
 const BASE = '$socket.io';
 
-/** Address of the former server. */
-const ADDRESS = `${BASE}@former`;
+/** Address of the stand-in. */
+const ADDRESS = `${BASE}@peer`;
 
 /**
- * Stand-in for a server of 0.4.0 during an outage, when all its messages go to all servers. It
- * answers the exchange of patterns, and leaves the other questions to the test.
+ * Stand-in for a server that sends all its messages to all servers. It answers the exchange of
+ * patterns, and leaves the other questions to the test.
  * @param {TestContext} t
  */
-async function openFormerServer(t) {
+async function openStandIn(t) {
   /** @type {any[]} */
   const received = [];
   /** @param {any} message */
@@ -37,7 +37,7 @@ async function openFormerServer(t) {
     return received.splice(0);
   };
 
-  await connectClient(registry, 'former', [BASE, ADDRESS]);
+  await connectClient(registry, 'peer', [BASE, ADDRESS]);
   return { answer, take, registry };
 }
 
@@ -55,7 +55,7 @@ function socketOf(id) {
 }
 
 test('servers that do the same work take only their own answers', LIMIT, async (t) => {
-  const former = await openFormerServer(t);
+  const peer = await openStandIn(t);
   const servers = { ann: await openReadyServer(t), bob: await openReadyServer(t) };
 
   const results = Object.entries(servers).map(async ([name, { io }]) => {
@@ -63,17 +63,17 @@ test('servers that do the same work take only their own answers', LIMIT, async (
     const [sockets, replies] = await Promise.all([operator.fetchSockets(), operator.emitWithAck('secret')]);
     return [sockets.map(({ handshake }) => handshake.auth.secret), replies];
   });
-  for (const question of await former.take(4)) {
+  for (const question of await peer.take(4)) {
     const [name] = question.rooms;
-    if (question.kind === 'sockets') await former.answer(question, { data: [socketOf(name)] });
-    else await former.answer(question, { data: 1 }, { kind: 'ack', data: name });
+    if (question.kind === 'sockets') await peer.answer(question, { data: [socketOf(name)] });
+    else await peer.answer(question, { data: 1 }, { kind: 'ack', data: name });
   }
 
   assert.deepEqual(await Promise.all(results), [[['ann'], ['ann']], [['bob'], ['bob']]]);
 });
 
 test('an answer has no fallback, and shares no push with an emit', LIMIT, async (t) => {
-  const former = await openFormerServer(t);
+  const peer = await openStandIn(t);
   const relay = await openRelay(t);
   const { io } = await openReadyServer(t, { apis: relay.url });
   io.on('poll', (answer) => {
@@ -83,7 +83,7 @@ test('an answer has no fallback, and shares no push with an emit', LIMIT, async 
   });
 
   await tellAll({ kind: 'server', data: ['poll'], ask: [ADDRESS, 7] });
-  const [, { re, data }] = await former.take(3);
+  const [, { re, data }] = await peer.take(3);
   assert.deepEqual([re, data], [7, 'secret']);
 
   const pushes = relay.frames.filter(({ type }) => type === 'push').map(({ body }) => body);
@@ -93,21 +93,21 @@ test('an answer has no fallback, and shares no push with an emit', LIMIT, async 
 });
 
 test('a list takes no answer of another form, or of a session that was not asked', LIMIT, async (t) => {
-  const former = await openFormerServer(t);
+  const peer = await openStandIn(t);
   const { io, log } = await openReadyServer(t);
 
   const sockets = io.in('room').fetchSockets();
-  const [question] = await former.take(1);
-  await former.answer(question, { from: 's-0', data: [socketOf('unasked')] });
-  await former.answer(question, {}, { data: ['t:*'] }, { data: [null] }, { kind: 'ack', data: [socketOf('ack')] });
-  await former.answer(question, { data: [socketOf('right')] });
+  const [question] = await peer.take(1);
+  await peer.answer(question, { from: 's-0', data: [socketOf('unasked')] });
+  await peer.answer(question, {}, { data: ['t:*'] }, { data: [null] }, { kind: 'ack', data: [socketOf('ack')] });
+  await peer.answer(question, { data: [socketOf('right')] });
 
   assert.deepEqual((await sockets).map(({ id }) => id), ['right']);
   assert.match(log.join(), /malformed/);
 });
 
 test('an emit counts each server that it has asked once, and no other', LIMIT, async (t) => {
-  const former = await openFormerServer(t);
+  const peer = await openStandIn(t);
   const { adapter } = (await openReadyServer(t)).io.of('/');
   /** @type {unknown[]} */
   const heard = [];
@@ -118,25 +118,25 @@ test('an emit counts each server that it has asked once, and no other', LIMIT, a
   // The count follows the receipt, which names the sessions that were asked.
   await adapter.serverCount();
 
-  const [question] = await former.take(1);
-  await former.answer(question, { from: 's-0', data: 5 }, { from: 's-0', kind: 'ack', data: 'unasked' });
-  await former.answer(question, { data: [] }, { data: 1 }, { data: 1 }, { kind: 'ack', data: 'right' });
+  const [question] = await peer.take(1);
+  await peer.answer(question, { from: 's-0', data: 5 }, { from: 's-0', kind: 'ack', data: 'unasked' });
+  await peer.answer(question, { data: [] }, { data: 1 }, { data: 1 }, { kind: 'ack', data: 'right' });
   await eventually(() => assert.ok(heard.includes('right')));
   assert.deepEqual(heard, [0, 1, 'right']);
 });
 
 test('an emit stops waiting for a server that ends before it has counted its clients', LIMIT, async (t) => {
-  const former = await openFormerServer(t);
+  const peer = await openStandIn(t);
   const { io } = await openReadyServer(t);
 
   const replies = io.timeout(PATIENCE_MS).emitWithAck('question');
-  await former.take(1);
-  await former.registry.close();
+  await peer.take(1);
+  await peer.registry.close();
   assert.deepEqual(await replies, []);
 });
 
 test('a list times out with the text of the Redis adapter', LIMIT, async (t) => {
-  await openFormerServer(t);
+  await openStandIn(t);
   const { io } = await openReadyServer(t);
 
   const message = 'timeout reached while waiting for fetchSockets response';

@@ -114,12 +114,11 @@ test('the flush of an emitter waits for no later message', LIMIT, async (t) => {
   t.after(() => emitter.close());
 
   emitter.emit('earlier');
-  const flushed = emitter.flush();
-  await nextTurn();
-  emitter.emit('later');
+  const queuedAtEnd = emitter.flush().then(() => emitter.status().queuedMessages);
 
-  await flushed;
-  assert.equal(emitter.status().queuedMessages, 1);
+  // One response can have the results of several messages. A message in each turn outlasts it.
+  while ((await Promise.race([queuedAtEnd, nextTurn()])) === undefined) emitter.emit('later');
+  assert.notEqual(await queuedAtEnd, 0);
 });
 
 test('a server that listens again after its close takes part again', LIMIT, async (t) => {

@@ -242,14 +242,10 @@ test('bytes travel between servers as they are', LIMIT, async (t) => {
   const client = await connect(t, home.url, { rooms: [room] });
   const bytes = randomBytes(300);
 
-  // A server sends base64 until it knows that no other one is of 0.4.0.
-  let count = 0;
-  await eventually(() => {
-    if (relay.frames.some((frame) => frame.bytes?.includes(bytes))) return;
-    sender.io.to(room).emit('file', { number: count++, bytes });
-    assert.fail('no frame has the bytes');
-  });
-  await client.got(range(count).map((number) => ['file', { number, bytes }]));
+  sender.io.to(room).emit('file', { number: 1, bytes });
+
+  await client.got([['file', { number: 1, bytes }]]);
+  assert.ok(relay.frames.some((frame) => frame.bytes?.includes(bytes)));
 });
 
 test('a mistake in the settings is named', () => {

@@ -45,8 +45,7 @@ const CALLS = [
   [(more) => service.user('a', more), ['min_revision', 'maxStale', 'consistancy']],
   [(more) => service.members('t', more), ['maxStale']],
   [(more) => service.setMemberRule('rooms', { topics: ['room:*'], ...more }), ['grace', 'grace_ms', 'users']],
-  [(more) => service.watch(more), ['type', 'users', 'since', 'offlineAfter']],
-  [(more) => service.watch({ types: ['member.left'], ...more }), ['topics']],
+  [(more) => service.watch(more), ['type', 'users', 'since', 'offlineAfter', 'topics']],
   [(more) => signer.connection('a', more), ['ttl', 'ttlSecs', 'expiresIn', 'exp', 'devices', 'topic', 'maxConnections']],
   [(more) => signer.subscription('a', 't', more), ['ttl', 'expiresIn']],
   [(more) => new TokenSigner({ secret, ...more }), ['aud', 'key_id', 'ttl', 'ttlMs']],
@@ -70,6 +69,11 @@ test('a near miss is refused by its name', async () => {
   await refuses(() => service.disconnect('a', { device: 'kiosk', devices: [] }), 'did you mean `devices`');
   await refuses(() => service.userMessages('a', { after: 'p' }), 'did you mean `since`');
   await refuses(() => service.deleteTopicMessages('t', { last: 1 }), '`last`');
+});
+
+test('a registry refuses the options of a custom gateway with a listener', async () => {
+  for (const name of ['deliverUrl', 'deliver_url', 'deliverSecret', 'deliverBatches'])
+    await refuses(() => new Registry({ ...own, [name]: 'http://127.0.0.1:1/' }), `option \`${name}\`: this argument can't`);
 });
 
 test('a value in place of the options is refused', async () => {

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
-import { RecentWrites, WRITTEN } from '../src/registry/recent-writes.js';
 import { LIMIT, PATIENCE_MS, addClient, apis, connectClient, eventually } from './testbed.js';
 import { openRegistry, openRelay, range, service, untilOutcome } from './testbed.js';
 
@@ -230,30 +229,4 @@ test('close sends the open pushes, and takes no further ones', LIMIT, async (t) 
   });
   assert.deepEqual(new Set(gil.data()), new Set(['bye']));
   await eventually(async () => assert.equal((await service.user('hal')).online, false));
-});
-
-test('the last 65,536 writes are remembered, and at most twice as many', LIMIT, async (t) => {
-  const { registry } = openRegistry(t);
-  let writes = 0;
-  addClient(registry, 'ida', { client: { push: () => ++writes > 0 } });
-  const deliver = (/** @type {number} */ n, data = 1) => registry.deliver({ id: `m-k-${n}`, all: true, data });
-  for (const n of range(200_000)) {
-    void deliver(n);
-    if (n % 97 === 0) void deliver(Math.max(0, n - 65_535));
-  }
-  assert.deepEqual(await deliver(199_999, 2), { delivered: 0, acked: 0, failed: 1, excepted: 0 });
-  assert.equal(writes, 200_000);
-  await deliver(200_000 - 131_073);
-  assert.equal(writes, 200_001);
-});
-
-test('a broadcast beyond that number is remembered whole, with its outcomes', () => {
-  const recent = new RecentWrites();
-  let writes = 0;
-  const write = (/** @type {number} */ serial) => (writes++, serial % 1000 ? WRITTEN : { status: /** @type {const} */ ('gone') });
-  const broadcast = () => range(200_000).map((serial) => recent.once('m-k-all', 7, serial, () => write(serial)));
-  const first = broadcast();
-  for (const n of range(65_000)) void recent.once(`m-k-${n}`, 7, 1, () => write(1));
-  assert.deepEqual(broadcast(), first);
-  assert.equal(writes, 265_000);
 });

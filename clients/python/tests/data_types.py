@@ -2,7 +2,6 @@
 
 import asyncio
 import enum
-import json
 import pickle
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
@@ -111,14 +110,6 @@ class DataTypes(ClusterTest):
         await self.check_everywhere(
             VALUE | {"tags": {2, 1}}, FORM | {"tags": [1, 2], "price": 0.1}, encoder=own_encoder
         )
-
-    async def test_a_response_at_a_deliver_url_has_only_the_types_of_json(self) -> None:
-        server = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0)
-        self.addCleanup(server.close)
-        registry = self.registry(deliver_url=f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/")
-        registration = await self.connect(registry, Answerer(VALUE))
-        push = {"id": "m-1", "data": 1, "ack": "client", "connections": [registration.connection]}
-        self.assertEqual(json.loads(json.dumps(await registry.deliver(push)))["results"][0]["reply"], FORM)
 
     async def test_any_other_type_is_refused_by_its_name(self) -> None:
         for value, name in ({1}, "set"), (Event, "type"), (timedelta(1), "timedelta"):

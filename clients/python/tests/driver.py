@@ -8,7 +8,7 @@ import inspect
 import json
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -69,12 +69,6 @@ class AckingClient(PlainClient):
         return {"read": message["data"]}
 
 
-class SilentClient(AckingClient):
-    async def ask(self, message: Message) -> object:
-        await super().ask(message)
-        return await asyncio.Event().wait()
-
-
 class AnsweringClient(PlainClient):
     async def answer_call(self, call: IncomingCall) -> object:
         """Does what the event of the call says."""
@@ -93,18 +87,7 @@ class AnsweringClient(PlainClient):
         return {"id": call.id, "data": call.data, "granted": call.granted}
 
 
-CLIENTS = {"plain": PlainClient, "acks": AckingClient, "silent": SilentClient, "answers": AnsweringClient}
-
-
-async def deliver(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Serves one request to the `deliver_url`, until its connection closes."""
-    with closing(writer), suppress(asyncio.IncompleteReadError, asyncio.CancelledError):
-        head = (await reader.readuntil(b"\r\n\r\n")).lower()
-        body = await reader.readexactly(int(head.split(b"content-length:")[1].split()[0]))
-        delivery = asyncio.create_task(objects["registry"].deliver(json.loads(body)))
-        asyncio.create_task(reader.read()).add_done_callback(lambda _: delivery.cancel())
-        answer = json.dumps(await delivery).encode()
-        writer.write(b"HTTP/1.0 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(answer), answer))
+CLIENTS = {"plain": PlainClient, "acks": AckingClient, "answers": AnsweringClient}
 
 
 def start(call: str, args: list[Any], options: dict[str, Any]) -> asyncio.Future[Any]:
@@ -132,13 +115,8 @@ async def run(call: str, args: list[Any], options: dict[str, Any]) -> object:
             wait = registry.may_serve if how == "connect" else registry.registered
             registrations[user] = registry.register(user, CLIENTS[kind](user), **named)
             return await wait(registrations[user])
-        case ["registry", "unregister"]:
-            objects["registry"].unregister(registrations[args[0]])
         case ["registry", "owner"]:
             return registrations[args[0]].owner
-        case ["registry", "serve"]:
-            objects["server"] = await asyncio.start_server(deliver, "127.0.0.1", 0, backlog=1024)
-            return f"http://127.0.0.1:{objects['server'].sockets[0].getsockname()[1]}/"
         case ["background", "start"]:
             background.append(start(args[0], args[1], options))
             return len(background) - 1

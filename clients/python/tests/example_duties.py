@@ -10,14 +10,14 @@ COPIES = Path(os.environ["EXAMPLE"]).parents[2]
 
 
 class Duties(unittest.TestCase):
-    def check(self, example: str, variables: str = "", *duties: str) -> None:
+    def check(self, example: str, *duties: str) -> None:
         folder = shlex.quote(str(COPIES / "examples" / example))
-        server = f"env {variables} {folder}/.venv/bin/python {folder}/server.py"
+        server = f"{folder}/.venv/bin/python {folder}/server.py"
         script = COPIES / "clients/conformance/duties.js"
         subprocess.run(["node", script, "--path", "/ws", "--server", server, *duties], check=True)
 
     def test_the_example_for_fastapi_has_all_four(self) -> None:
         self.check("own-servers/fastapi")
 
-    def test_the_example_with_a_deliver_url_has_a_write_deadline(self) -> None:
-        self.check("python", "SWITCHBOARD_API=$SWITCHBOARD_APIS NAME=chat-$HOST", "write")
+    def test_the_example_for_aiohttp_has_a_write_deadline_and_sends_its_clients_away(self) -> None:
+        self.check("python", "write", "drain", "sigterm")

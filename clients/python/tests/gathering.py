@@ -1,7 +1,7 @@
 """Gathering of concurrent pushes, seen by a proxy and by clients.
 
 `API` is the URL of a cluster, and `CLIENTS` the address for clients of a gateway. `LIMITED_API`
-takes 3 items in a batch, and `RELEASED_API` runs an earlier release.
+takes 3 items in a batch.
 """
 
 import asyncio
@@ -30,7 +30,6 @@ from switchboard_service import AsyncService, Service, SwitchboardError, _gather
 
 CLIENTS = os.environ["CLIENTS"]
 LIMITED_API = os.environ["LIMITED_API"]
-RELEASED_API = os.environ.get("RELEASED_API")
 
 TIMES: dict[str, Any] = {"deadline": 2 * PATIENCE, "attempt": PATIENCE}
 
@@ -111,7 +110,7 @@ class Client:
         self._frames = (json.loads(line.removeprefix(b"data:")) for line in lines if line.startswith(b"data:"))
         self.connection = next(self._frames)["connection"]
         # A push through the same process then finds the client also with `cached`.
-        for api in filter(None, [API, LIMITED_API, RELEASED_API]):
+        for api in API, LIMITED_API:
             send(api, "GET", f"/v1/users/{self.user}")
 
     def pushes(self) -> list[dict[str, Any]]:
@@ -347,13 +346,13 @@ class Tasks(Case):
 
     def test_an_item_beyond_the_rate_limit_is_repeated_alone_after_the_pause_of_the_api(self) -> None:
         def limit(request: Seen) -> Answer:
-            # Without this header the response has the form of 0.4.0.
-            request.headers.pop("Accept", None)
             status, body = request.forward()
-            answer = json.loads(body)
-            if request.size > 1:
-                answer["results"][0] = {"error": {"code": "rate_limited", "message": "too many"}, "status": 429}
-            return status, json.dumps(answer).encode()
+            if request.size == 1:
+                return status, body
+
+            refusal = {"index": 0, "error": {"code": "rate_limited", "message": "too many"}, "status": 429}
+            lines = [refusal if line["index"] == 0 else line for line in map(json.loads, body.splitlines())]
+            return status, "".join(f"{json.dumps(line)}\n" for line in lines).encode()
 
         proxy = self.serve(limit)
         began = time.monotonic()
@@ -415,14 +414,12 @@ class Tasks(Case):
             self.assertEqual([size for size in proxy.sizes() if size > 1], sizes)
         self.assertEqual(client.data(), sorted([*range(12)] * 3))
 
-    @unittest.skipUnless(RELEASED_API, "no earlier release runs")
-    def test_an_earlier_release_beside_this_one_gets_single_requests(self) -> None:
-        apis = [str(RELEASED_API), API] * 10
-        proxy = self.serve(lambda request: request.forward(apis.pop()))
+    def test_a_proxy_that_forbids_the_route_gets_single_requests(self) -> None:
+        proxy = self.serve(forbid_gathered)
         client = self.client()
-        for sizes in [4], [4, 1, 1, 1, 1], [1, 1, 1, 1]:
+        for sizes in [4, 1, 1, 1, 1], [1, 1, 1, 1]:
             self.assertEqual((outcomes(self.together(burst(client.user, 4))), proxy.sizes()), ({"delivered"}, sizes))
-        self.assertEqual(client.data(), sorted([*range(4)] * 3))
+        self.assertEqual(client.data(), sorted([*range(4)] * 2))
 
     def test_loops_of_several_threads_gather_their_own_calls(self) -> None:
         proxy = self.serve()
@@ -431,6 +428,10 @@ class Tasks(Case):
             for results in threads.map(asyncio.run, [in_tasks(self.service, burst(client.user, 10)) for _ in range(8)]):
                 self.assertEqual(outcomes(results), {"delivered"})
         self.assertEqual((proxy.sizes(), client.data()), ([10] * 8, sorted([*range(10)] * 8)))
+
+
+def forbid_gathered(request: Seen) -> Answer:
+    return (403, b"Forbidden") if request.size > 1 else request.forward()
 
 
 def lose_gathered(request: Seen) -> Answer:
@@ -500,9 +501,8 @@ class Threads(Case):
         self.assertEqual(outcomes(in_threads(service, burst(client.user, 8))), {"delivered"})
         self.assertEqual((proxy.sizes(), client.data()), ([8] + [1] * 8, list(range(8))))
 
-    @unittest.skipUnless(RELEASED_API, "no earlier release runs")
-    def test_an_earlier_release_gets_single_requests(self) -> None:
-        service, proxy = self.behind_two(3, lambda request: request.forward(str(RELEASED_API)))
+    def test_a_proxy_that_forbids_the_route_gets_single_requests(self) -> None:
+        service, proxy = self.behind_two(3, forbid_gathered)
         client = self.client()
         for sizes in [3, 1, 1, 1], [1, 1, 1]:
             self.assertEqual(outcomes(in_threads(service, burst(client.user, 3))), {"delivered"})

@@ -1,19 +1,14 @@
-"""Status and events beyond the conformance suite: with a `deliver_url`, and of the outbox."""
+"""Status and events beyond the conformance suite, also those of the outbox."""
 
 import asyncio
-import socket
 
 from kit import APIS, ClusterTest, Recorder, eventually, unique
 
-from switchboard_service import Status, SwitchboardError, trace_of
+from switchboard_service import Status, SwitchboardError
 from switchboard_service._relay import Relay, RelaySettings, status_of
 
 
 class Health(ClusterTest):
-    def deliver_url(self) -> str:
-        listener = self.enterContext(socket.create_server(("127.0.0.1", 0)))
-        return f"http://127.0.0.1:{listener.getsockname()[1]}"
-
     async def test_the_status_starts_nothing_and_outlasts_the_close(self) -> None:
         registry = self.registry()
         self.assertEqual(await asyncio.to_thread(registry.status), Status("connecting"))
@@ -23,7 +18,7 @@ class Health(ClusterTest):
         await registry.close()
         self.assertEqual((registry.status().state, registry.status().healthy), ("closed", False))
 
-    async def test_events_alternate_with_a_deliver_url_although_a_handler_fails(self) -> None:
+    async def test_events_alternate_although_a_handler_fails(self) -> None:
         events: list[str] = []
 
         def lost(error: SwitchboardError) -> None:
@@ -34,9 +29,7 @@ class Health(ClusterTest):
             events.append("regained")
 
         wire = await self.relay()
-        registry = self.registry(
-            wire.url, deliver_url=self.deliver_url(), on_cluster_lost=lost, on_cluster_regained=regained
-        )
+        registry = self.registry(wire.url, on_cluster_lost=lost, on_cluster_regained=regained)
         await self.connect(registry, Recorder())
 
         def breaks() -> bool:
@@ -52,14 +45,6 @@ class Health(ClusterTest):
         wire.resume()
         await eventually(lambda: events[-1] == "regained")
         self.assertEqual(events, ["lost", "regained"] * (len(events) // 2))
-
-    async def test_a_request_to_a_deliver_url_passes_its_trace_context_on(self) -> None:
-        registry = self.registry(deliver_url=self.deliver_url())
-        client = Recorder()
-        await self.connect(registry, client)
-
-        await registry.deliver({"id": "m-1", "all": True, "data": 1}, {"Traceparent": "00-1", "Host": "here"})
-        self.assertEqual((client.messages, trace_of(client.messages[0])), ([{"data": 1}], {"traceparent": "00-1"}))
 
     async def test_an_outbox_counts_a_large_message_once(self) -> None:
         relay = Relay(RelaySettings(unique("$test"), APIS, lease=60), lambda _: None)

@@ -255,7 +255,7 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
     async def shortest_lease(self) -> int:
         """Lease in seconds that outlasts two elections of this cluster."""
         for lease in range(3, 30):
-            body = json.dumps({"gateway": unique("probe"), "lease_ms": lease * 1000})
-            if await self.post("/v1/sessions", body.encode()) != 400:
+            body = json.dumps({"gateway": unique("probe"), "nonce": "n", "lease_ms": lease * 1000})
+            if await self.post("/v1/sessions:sync", body.encode()) != 400:
                 return lease
         raise AssertionError("the cluster refuses every lease")

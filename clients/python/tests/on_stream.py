@@ -3,8 +3,10 @@
 import asyncio
 import socket
 import time
+from contextlib import aclosing
 from typing import Any
 
+import httpx
 from kit import APIS, PATIENCE, PATIENT, ClusterTest, Recorder, eventually, unique
 
 from switchboard_service import IncomingCall, Message, Sent, Service, SwitchboardError
@@ -79,6 +81,36 @@ class Topics(ClusterTest):
         refusal, joined = await asyncio.wait_for(asyncio.gather(*joins, return_exceptions=True), PATIENCE)
         self.assertIsInstance(refusal, SwitchboardError)
         self.assertEqual((joined, self.logged("topic")), (True, 1))
+
+
+class Options(ClusterTest):
+    async def test_the_options_of_a_custom_gateway_with_a_listener_are_refused(self) -> None:
+        for name in "deliver_url", "deliver_secret", "deliver_batches":
+            settings: dict[str, Any] = {name: "http://127.0.0.1:1/"}
+            with self.assertRaisesRegex(TypeError, name):
+                self.registry(**settings)
+
+
+class Lookups(ClusterTest):
+    async def test_metadata_that_python_cannot_read_spoils_no_lookup_and_no_watch(self) -> None:
+        prefix = unique("user")
+        odd = f"{prefix}-odd"
+        plain = f"{prefix}-plain"
+        watch = await self.service.watch(prefix=prefix, types=["connection.opened"])
+
+        # No registry in Python would send such metadata.
+        register = '{"op":"register","serial":%d,"user":"%s","meta":{"a":%s}}'
+        ops = [register % (1, odd, "[" * 2000 + "1e999" + "]" * 2000), register % (2, plain, "1")]
+        opening = f'"gateway":"{prefix}","nonce":"n","lease_ms":60000'
+        async with httpx.AsyncClient(base_url=APIS[0], timeout=PATIENCE, trust_env=False) as http:
+            session = (await http.post("/v1/sessions:sync", content=f"{{{opening}}}")).json()["session"]
+            batch = f'{{{opening},"session":"{session}","ops":[{",".join(ops)}]}}'
+            (await http.post("/v1/sessions:sync", content=batch)).raise_for_status()
+
+        users = await self.service.users([odd, plain])
+        self.assertEqual([users[name].connections[0].meta for name in (odd, plain)], [None, {"a": 1}])
+        async with aclosing(aiter(watch)) as events:
+            self.assertEqual([getattr(await anext(events), "user", None) for _ in range(2)], [odd, plain])
 
 
 class Pushes(ClusterTest):

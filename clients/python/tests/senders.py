@@ -86,24 +86,23 @@ class SilentReceiver(ClusterTest):
 class LostPushes(ClusterTest):
     async def test_the_receivers_of_a_cancelled_and_an_expired_push_get_missed(self) -> None:
         receiver = self.registry()
-        for has_stream in True, False:
-            cancelled = Recorder()
-            expired = Recorder()
-            await self.connect(receiver, cancelled)
-            await self.connect(receiver, expired)
-            wire = await self.relay()
-            wire.hold()
-            sender = self.registry(wire.url, deliver_url=None if has_stream else wire.url)
+        cancelled = Recorder()
+        expired = Recorder()
+        await self.connect(receiver, cancelled)
+        await self.connect(receiver, expired)
+        wire = await self.relay()
+        wire.hold()
+        sender = self.registry(wire.url)
 
-            push = asyncio.create_task(sender.push_to_user(cancelled.user, 1))
-            await sender.push_to_user(expired.user, 1, deadline=0.01)
-            push.cancel()
-            await asyncio.wait([push])
-            wire.resume()
+        push = asyncio.create_task(sender.push_to_user(cancelled.user, 1))
+        await sender.push_to_user(expired.user, 1, deadline=0.01)
+        push.cancel()
+        await asyncio.wait([push])
+        wire.resume()
 
-            await self.are_told(cancelled, expired)
-            await sender.close()
-        self.assertEqual(self.logged("1 message may be lost"), 4)
+        await self.are_told(cancelled, expired)
+        await sender.close()
+        self.assertEqual(self.logged("1 message may be lost"), 2)
 
     async def test_a_process_that_only_sends_needs_no_further_message_for_its_notice(self) -> None:
         peer = Peer(unique("$test"), APIS)

@@ -1,4 +1,4 @@
-"""Services, watches and registries in other processes, threads and event loops.
+"""Services and watches in other processes, threads and event loops.
 
 `API` is the URL of a cluster, and `PATIENCE` the limit of each wait, in seconds.
 """
@@ -26,7 +26,7 @@ import httpx
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from switchboard_service import AsyncService, Change, Compacted, Registry, Service, TokenSigner, Unsettled
+from switchboard_service import AsyncService, Change, Compacted, Service, TokenSigner, Unsettled
 
 API = os.environ["API"]
 PATIENCE = float(os.environ["PATIENCE"])
@@ -78,10 +78,12 @@ def sockets() -> set[str]:
 
 def register(prefix: str, *numbers: int) -> None:
     """Registers users, which makes events for watches."""
-    session = httpx.post(f"{API}/v1/sessions", json={"gateway": uuid.uuid4().hex, "lease_ms": 60_000}, **PLAIN)
+    opening = {"gateway": uuid.uuid4().hex, "nonce": "n", "lease_ms": 60_000}
+    session = httpx.post(f"{API}/v1/sessions:sync", json=opening, **PLAIN).json()["session"]
+
     operations = [{"op": "register", "serial": n, "user": f"{prefix}{n}"} for n in numbers]
-    path = f"{API}/v1/sessions/{session.json()['session']}/batch"
-    httpx.post(path, json={"ops": operations}, **PLAIN).raise_for_status()
+    batch = {**opening, "session": session, "ops": operations}
+    httpx.post(f"{API}/v1/sessions:sync", json=batch, **PLAIN).raise_for_status()
 
 
 def number(event: Change | Compacted) -> int:
@@ -235,33 +237,6 @@ class Watches(unittest.TestCase):
 
 async def first(events: AsyncIterator[Change | Compacted]) -> Change | Compacted:
     return await asyncio.wait_for(anext(events), PATIENCE)
-
-
-class Registries(unittest.TestCase):
-    def test_a_registry_serves_other_threads_and_refuses_other_processes(self) -> None:
-        client: Any = None
-        service = Service(API, **TIMES)
-        name = uuid.uuid4().hex
-
-        async def create() -> Registry:
-            return Registry(API, gateway=name, deliver_url=f"http://127.0.0.1:{deaf.getsockname()[1]}", lease=60)
-
-        async def connect() -> bool:
-            return await asyncio.wait_for(registry.registered(registry.register(name, client)), PATIENCE)
-
-        def in_child() -> None:
-            with self.assertRaisesRegex(RuntimeError, "another process"):
-                asyncio.run(connect())
-            asyncio.run(registry.close())
-
-        with socket.create_server(("127.0.0.1", 0)) as deaf, asyncio.Runner() as runner:
-            registry = runner.run(create())
-            self.assertTrue(runner.run(asyncio.to_thread(asyncio.run, connect())))
-            with children(in_child):
-                pass
-            self.assertEqual(len(service.user(name).connections), 1)
-            runner.run(registry.close())
-        self.assertFalse(service.user(name).online)
 
 
 if __name__ == "__main__":

@@ -11,9 +11,9 @@ from switchboard_service._relay import Relay, RelaySettings
 from switchboard_service._relay.outbox import OutgoingBatch
 
 
-class FormerServer:
-    """Stand-in for a server of 0.4.0 during an outage, when all its messages go to all servers. It
-    answers the exchange of patterns, and leaves the other questions to the test."""
+class StandIn:
+    """Stand-in for a server that sends all its messages to all servers. It answers the exchange of
+    patterns, and leaves the other questions to the test."""
 
     def __init__(self, channel: str) -> None:
         self.messages: list[dict[str, Any]] = []
@@ -39,13 +39,13 @@ class FormerServer:
 
 
 class AnswersTest(ManagerTest):
-    async def former_server(self) -> FormerServer:
-        former = FormerServer(self.channel)
-        self.addAsyncCleanup(former.relay.close)
-        settings = former.relay.settings
-        for topic in settings.base, settings.address(former.relay.name):
-            await eventually(lambda: former.relay.hold(topic) is None)  # noqa: B023
-        return former
+    async def stand_in(self) -> StandIn:
+        peer = StandIn(self.channel)
+        self.addAsyncCleanup(peer.relay.close)
+        settings = peer.relay.settings
+        for topic in settings.base, settings.address(peer.relay.name):
+            await eventually(lambda: peer.relay.hold(topic) is None)  # noqa: B023
+        return peer
 
     async def ready(self, app: App) -> None:
         """Waits until a server has asked for the patterns, which is its first question."""
@@ -53,7 +53,7 @@ class AnswersTest(ManagerTest):
         await eventually(lambda: app.manager._current().agreement.routes.patterns)
 
     async def test_answers_and_replies_of_clients_have_no_fallback(self) -> None:
-        former = await self.former_server()
+        peer = await self.stand_in()
         app = self.app()
         browser = await self.browser(app.port)
         await self.ready(app)
@@ -67,49 +67,49 @@ class AnswersTest(ManagerTest):
             return fields_of(batch)
 
         relay._fields = record
-        asker = {"from": former.relay.name, "session": former.relay.session}
-        former.tell_all(b"Q", asker | {"id": 7, "subject": "members", "data": ["/", None]})
-        answer = await former.take()
+        asker = {"from": peer.relay.name, "session": peer.relay.session}
+        peer.tell_all(b"Q", asker | {"id": 7, "subject": "members", "data": ["/", None]})
+        answer = await peer.take()
         self.assertEqual((answer["id"], answer["data"]), (7, [[browser.sid, None]]))
 
         emit = {"method": "emit", "event": "ask", "data": [None], "binary": False, "namespace": "/", "skip_sid": None}
-        callback = {"room": browser.sid, "callback": [browser.sid, "/", 1], "host_id": former.relay.name}
-        former.tell_all(b"M", emit | callback)
+        callback = {"room": browser.sid, "callback": [browser.sid, "/", 1], "host_id": peer.relay.name}
+        peer.tell_all(b"M", emit | callback)
         await eventually(lambda: browser.questions)
         await browser.send(f'43{browser.questions[0][0]}["secret"]')
-        self.assertEqual((await former.take())["args"], ["secret"])
+        self.assertEqual((await peer.take())["args"], ["secret"])
         self.assertEqual(fallbacks, [None, None])
 
     async def test_a_manager_that_starts_again_takes_no_answer_to_an_earlier_question(self) -> None:
-        former = await self.former_server()
+        peer = await self.stand_in()
         app = self.app()
         await self.ready(app)
         abandoned = asyncio.create_task(app.manager.members("ann", timeout=60))
-        earlier = await former.take()
+        earlier = await peer.take()
         abandoned.cancel()
         await app.manager.close()
 
         await self.ready(app)
         members = asyncio.create_task(app.manager.members("bob", timeout=60))
-        question = await former.take()
-        former.answer(question, [["sid-of-bob", "bob"]])
-        former.answer(earlier, [["sid-of-ann", "ann"]])
+        question = await peer.take()
+        peer.answer(question, [["sid-of-bob", "bob"]])
+        peer.answer(earlier, [["sid-of-ann", "ann"]])
         self.assertEqual([member.user for member in await members], ["bob"])
 
     async def test_a_list_takes_no_answer_of_another_form_or_of_a_session_that_was_not_asked(self) -> None:
-        former = await self.former_server()
+        peer = await self.stand_in()
         app = self.app()
         await self.ready(app)
 
         members = asyncio.create_task(app.manager.members("room", timeout=60))
-        question = await former.take()
-        former.answer(question, [["sid", "unasked"]], **{"from": "another", "session": "s-0"})
-        former.answer(question, [["sid", "right"]])
-        former.answer(question, [["sid", "foreign"]], to="another")
-        former.answer(question, [["sid", "foreign"]], id=[question["id"]])
+        question = await peer.take()
+        peer.answer(question, [["sid", "unasked"]], **{"from": "another", "session": "s-0"})
+        peer.answer(question, [["sid", "right"]])
+        peer.answer(question, [["sid", "foreign"]], to="another")
+        peer.answer(question, [["sid", "foreign"]], id=[question["id"]])
         malformed: list[object] = [None, ["t:*"], [[]]]
         for data in malformed:
-            former.answer(question, data)
+            peer.answer(question, data)
 
         self.assertEqual([member.user for member in await members], ["right"])
         await eventually(lambda: "malformed" in str(app.errors))

@@ -10,7 +10,6 @@
   <properties>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <maven.compiler.release>17</maven.compiler.release>
-    <tomcat.version>10.1.60</tomcat.version>
     <exec.mainClass>Chat</exec.mainClass>
   </properties>
 
@@ -18,12 +17,12 @@
     <dependency>
       <groupId>switchboard</groupId>
       <artifactId>switchboard-service</artifactId>
-      <version>0.6.0</version>
+      <version>0.7.0</version>
     </dependency>
     <dependency>
       <groupId>org.apache.tomcat.embed</groupId>
       <artifactId>tomcat-embed-websocket</artifactId>
-      <version>${tomcat.version}</version>
+      <version>11.0.29</version>
     </dependency>
   </dependencies>
 
@@ -40,7 +39,7 @@
       <plugin>
         <groupId>org.codehaus.mojo</groupId>
         <artifactId>exec-maven-plugin</artifactId>
-        <version>3.1.0</version>
+        <version>3.6.4</version>
       </plugin>
     </plugins>
   </build>

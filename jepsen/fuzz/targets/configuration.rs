@@ -2,4 +2,4 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| switchboard::fuzz::configuration(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| switchboard_program::fuzz::configuration(data));

@@ -2,4 +2,4 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| switchboard::fuzz::log_entries(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| switchboard_program::fuzz::log_entries(data));

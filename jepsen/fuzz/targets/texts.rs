@@ -3,4 +3,4 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| switchboard::fuzz::texts(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| switchboard_program::fuzz::texts(data));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use switchboard::directory::ConnectionId;
+use switchboard_directory::ConnectionId;
 
 use crate::age::Past;
 use crate::history::History;

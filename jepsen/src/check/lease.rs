@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use switchboard::directory::{ConnectionId, Epoch};
+use switchboard_directory::{ConnectionId, Epoch};
 
 use super::user::{first_asked, id};
 use crate::history::{Event, History, Kind, Operation};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use switchboard::directory::{ConnectionId, Epoch};
+use switchboard_directory::{ConnectionId, Epoch};
 
 use crate::history::{Event, History, Kind, Operation};
 

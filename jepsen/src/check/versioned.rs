@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use switchboard::directory::ConnectionId;
+use switchboard_directory::ConnectionId;
 
 use super::user::{RegisterAnswer, Step, User, UserOperation, users};
 use crate::history::History;

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use switchboard::net::{self, Listener, Stream};
+use switchboard_runtime::net::{self, Listener, Stream};
 use tokio::io::copy_bidirectional;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;

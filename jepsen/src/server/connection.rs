@@ -9,10 +9,10 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use serde_json::value::to_raw_value;
 use serde_json::{Value, json};
-use switchboard::client::Registration;
-use switchboard::client::registry::{self, Closed, Event, IncomingCall, Message, Options};
-use switchboard::directory::{Per, Policy};
-use switchboard::net;
+use switchboard_client::Registration;
+use switchboard_client::registry::{self, Closed, Event, IncomingCall, Message, Options};
+use switchboard_directory::{Per, Policy};
+use switchboard_runtime::net;
 use tokio_tungstenite::tungstenite;
 use tokio_tungstenite::tungstenite::handshake::server::{Request, Response};
 

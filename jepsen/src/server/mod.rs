@@ -22,11 +22,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use switchboard::client::Registry;
-use switchboard::client::registry::probe::{Observation, Probe, ServedSocket, Step};
-use switchboard::directory::{Epoch, Policy};
-use switchboard::gateway::probe::ServedConnection;
-use switchboard::net::Listener;
+use switchboard_client::Registry;
+use switchboard_client::registry::probe::{Observation, Probe, ServedSocket, Step};
+use switchboard_directory::{Epoch, Policy};
+use switchboard_gateway::probe::ServedConnection;
+use switchboard_runtime::net::Listener;
 use tokio::sync::mpsc::Receiver;
 use tokio::task::JoinSet;
 

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use serde_json::json;
-use switchboard::directory::{Handover, Per, Policy};
+use switchboard_directory::{Handover, Per, Policy};
 
 use super::{Report, Server, Settings};
 

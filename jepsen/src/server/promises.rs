@@ -1,7 +1,7 @@
 //! Promises of the cluster that only a server can check, in its exchange with the carriers.
 
 use serde_json::Value;
-use switchboard::client::registry::probe::{Observation, Step};
+use switchboard_client::registry::probe::{Observation, Step};
 
 use super::Report;
 

@@ -3,10 +3,10 @@
 
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
-use switchboard::client::registry::To;
-use switchboard::client::registry::probe::Probe;
-use switchboard::client::{Error, Push, Registration, Registry};
-use switchboard::random::nonce_after;
+use switchboard_client::registry::To;
+use switchboard_client::registry::probe::Probe;
+use switchboard_client::{Error, Push, Registration, Registry};
+use switchboard_runtime::random::nonce_after;
 
 /// Subscribes a socket. An `ok` also shows that its connection was in the directory after the
 /// request, because the socket joins a new topic beside the named ones.

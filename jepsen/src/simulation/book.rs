@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
-use switchboard::directory::{ConnectionId, Directory, Entry, Epoch, Event, Per, Reason, Revision};
+use switchboard_directory::{ConnectionId, Directory, Entry, Epoch, Event, Per, Reason, Revision};
 
 use super::network::Host;
 use crate::age::Past;

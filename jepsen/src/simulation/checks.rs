@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use switchboard::directory::{ConnectionId, Policy, Reason, Topic};
-use switchboard::gateway::probe::ServedConnection;
-use switchboard::node::probe::Probe;
-use switchboard::view::View;
+use switchboard_directory::{ConnectionId, Policy, Reason, Topic};
+use switchboard_gateway::probe::ServedConnection;
+use switchboard_node::probe::Probe;
+use switchboard_push::view::View;
 
 use super::availability::Availability;
 use super::book::TraceState;
@@ -59,7 +59,7 @@ impl Checks {
             .book
             .pages()
             .newest()
-            .map_or(0, switchboard::directory::Directory::revision);
+            .map_or(0, switchboard_directory::Directory::revision);
         if revision != self.revision || self.steps.is_multiple_of(LOOK_EVERY_MS) {
             self.revision = revision;
             look_at_owners(cluster, now);

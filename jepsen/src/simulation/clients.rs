@@ -5,9 +5,10 @@ use std::time::Duration;
 use fastrand::Rng;
 use futures_util::{SinkExt, StreamExt};
 use serde_json::Value;
-use switchboard::client::{Directory, Settings};
-use switchboard::directory::ConnectionId;
-use switchboard::wire::peer::{Answer, RequestBody, Who};
+use switchboard_directory::ConnectionId;
+use switchboard_peer::{Directory, Settings};
+use switchboard_wire::peer::{Answer, Who};
+use switchboard_wire::request::DirectoryRequest;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_tungstenite::tungstenite::Message;
 
@@ -167,7 +168,7 @@ impl Reader {
     pub(super) async fn read(&self, node: usize, user: &str) -> bool {
         let (name, directory) = &self.nodes[node];
         let floor = self.book.pages().acknowledged;
-        let asked = directory.ask_once(RequestBody::Find(vec![Who::User(user.into())]));
+        let asked = directory.ask_once(DirectoryRequest::Find(vec![Who::User(user.into())]));
         let Ok(Ok(Answer::Found(found))) = timeout(PATIENCE, asked).await else {
             return false;
         };

@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fastrand::Rng;
-use switchboard::directory::{Handover, Per, Policy};
-use switchboard::gateway::{self, Gateway};
-use switchboard::node::probe::{Disk, Status};
-use switchboard::node::{self, LogEngine, Node};
+use switchboard_directory::{Handover, Per, Policy};
+use switchboard_gateway::{self as gateway, Gateway};
+use switchboard_node::probe::{Disk, Status};
+use switchboard_node::{self as node, LogEngine, Node};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 

@@ -134,18 +134,18 @@ impl SimulationRun {
         let warnings = warnings::listen(book.clone());
         let past = plan.age.past(plan.seed);
         book.pages().past = past;
-        switchboard::simulation::shrink(&plan.limits.variable());
+        switchboard_runtime::simulation::shrink(&plan.limits.variable());
 
         let addresses: Vec<_> = (0..shape.machines()).map(|host| address(host, 0)).collect();
         let network = Network::new(rng.u64(..), &addresses, shape.weather.clone());
         let loads = Loads::new(plan.seed, book.clone());
-        switchboard::simulation::enter(Arc::new(SimulatedSystem {
+        switchboard_runtime::simulation::enter(Arc::new(SimulatedSystem {
             network: network.clone(),
             book: book.clone(),
             loads: loads.clone(),
             used_serials: past.map_or(0, |past| past.serial),
         }));
-        switchboard::node::probe::enter();
+        switchboard_node::probe::enter();
         book.note(format!("seed {}: {shape:?} after {past:?}", plan.seed));
 
         let dir = scratch();

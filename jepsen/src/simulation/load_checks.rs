@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use switchboard::node::probe::{Role, Status};
+use switchboard_node::probe::{Role, Status};
 use tokio::time::timeout;
 
 use super::cluster::Cluster;

@@ -13,7 +13,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use fastrand::Rng;
-use switchboard::simulation::Pipe;
+use switchboard_runtime::simulation::Pipe;
 use tokio::sync::oneshot;
 
 use super::pipes::{Acceptor, Reader, Writer};

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use switchboard::simulation::{Accept, Pipe};
+use switchboard_runtime::simulation::{Accept, Pipe};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::network::{End, Network, Part, WINDOW_BYTES};

@@ -1,7 +1,7 @@
 //! Flaws of simulated disks and clocks, which the checks must find. Bugs of the product are in
 //! `jepsen/mutants`.
 
-use switchboard::node::probe::Flaw;
+use switchboard_node::probe::Flaw;
 
 /// Bug to plant.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]

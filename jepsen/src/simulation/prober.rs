@@ -6,7 +6,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use futures_util::StreamExt;
 use serde_json::{Value, json};
-use switchboard::net;
+use switchboard_runtime::net;
 use tokio::time::{sleep, timeout};
 
 use super::book::Trace;

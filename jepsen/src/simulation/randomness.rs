@@ -22,7 +22,7 @@ pub(super) fn seed(seed: u64) {
     let replaced = getrandom as unsafe extern "C" fn(*mut c_void, usize, c_uint) -> isize;
     std::hint::black_box(replaced);
     STATE.store(mixed(seed) | 1, Ordering::SeqCst);
-    switchboard::random::seed(seed.wrapping_mul(2).wrapping_add(1));
+    switchboard_runtime::random::seed(seed.wrapping_mul(2).wrapping_add(1));
 }
 
 /// The function splitmix64. Each bit of its output depends on every bit of its input.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use futures_util::StreamExt;
 use serde_json::{Value, json};
-use switchboard::net;
+use switchboard_runtime::net;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::book::Trace;

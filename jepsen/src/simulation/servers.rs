@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use switchboard::directory::{Epoch, Policy};
-use switchboard::gateway::probe::ServedConnection;
+use switchboard_directory::{Epoch, Policy};
+use switchboard_gateway::probe::ServedConnection;
 
 use super::cluster::{CLIENTS, Cluster, LEASE, address};
 use crate::server::{Report, Server, Settings};
@@ -62,7 +62,7 @@ impl Cluster {
             has_balancer: has_balancer(at),
             policy: self.server_policy(at),
             lease: LEASE,
-            used_serials: switchboard::simulation::used_serials(),
+            used_serials: switchboard_runtime::simulation::used_serials(),
             seed,
             report: Box::new(move |report| match report {
                 Report::Event(kind, details) => {

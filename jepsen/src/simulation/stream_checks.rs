@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use switchboard::directory::{Epoch, Reason};
+use switchboard_directory::{Epoch, Reason};
 
 use super::book::EndedSession;
 use super::checks::GONE_WITHIN;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
-use switchboard::directory::Entry;
-use switchboard::simulation::{Accept, Pipe, World};
+use switchboard_directory::Entry;
+use switchboard_runtime::simulation::{Accept, Pipe, World};
 
 use super::book::Trace;
 use super::loads::Loads;

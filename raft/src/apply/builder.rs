@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use openraft::storage::RaftSnapshotBuilder;
+use switchboard_deadline::Backoff;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -53,7 +54,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let needed = bytes + bytes / 4;
 
         tracing::debug!(needed, "a snapshot is written as soon as there is room");
-        let mut pause = SNAPSHOT_PAUSE_MIN;
+        let mut backoff = Backoff::new(SNAPSHOT_PAUSE_MIN, SNAPSHOT_PAUSE_MAX);
         let (file, began) = loop {
             if !self.snapshots.space.wait_for_room(needed).await {
                 return Err(io::Error::other("the replica stops"));
@@ -82,8 +83,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                         error = %e,
                         "no space for a snapshot; trying again later"
                     );
-                    sleep(pause).await;
-                    pause = (pause * 2).min(SNAPSHOT_PAUSE_MAX);
+                    sleep(backoff.next_pause()).await;
                 }
                 Err(e) => return Err(snapshot_error(&self.counters, &self.snapshots, e)),
             }

@@ -9,10 +9,10 @@ use switchboard_test_support::fuzz;
 
 /// Kinds of frames, in the order of `raft_frames`.
 const FRAMES: [&str; 14] = [
-    "hello-2",
+    "hello-5",
     "greeting-2",
     "append-1",
-    "append-answer-1",
+    "append-answer-5",
     "vote-1",
     "vote-answer-1",
     "read-answer-1",

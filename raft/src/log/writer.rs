@@ -135,7 +135,7 @@ struct Writer {
 }
 
 #[derive(Default)]
-struct Batch {
+struct WriteBatch {
     waiting: Vec<FlushWaiter>,
     operations: usize,
     bytes: usize,
@@ -147,7 +147,7 @@ struct Batch {
 /// A batch that was written, and whose flush is in progress.
 struct BatchFlush {
     shared: Arc<SharedLog>,
-    batch: Batch,
+    batch: WriteBatch,
     end_mark: EndMark,
     on_disk: u64,
     written: u64,
@@ -313,7 +313,7 @@ impl Writer {
             .as_mut()
             .expect("the engine is closed after the writer has ended");
 
-        let mut batch = Batch::default();
+        let mut batch = WriteBatch::default();
         let mut next = Some(first);
         let mut outcome = Ok(());
         while let Some(operation) = next {
@@ -359,7 +359,7 @@ impl Writer {
         &mut self,
         log: &mut dyn Engine,
         operation: Operation,
-        batch: &mut Batch,
+        batch: &mut WriteBatch,
     ) -> io::Result<()> {
         batch.operations += 1;
         match operation {

@@ -34,6 +34,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
+use switchboard_deadline::Backoff;
 use tokio::sync::watch;
 use tracing::{debug, error, info};
 
@@ -196,7 +197,7 @@ impl Bootstrap {
     /// Founds the cluster, or waits until it is founded. Returns when this node is a member or the
     /// replica stops.
     pub(crate) async fn found(&self, raft: &OpenRaft, links: &LinkPool) {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         loop {
             match raft.is_initialized().await {
                 Ok(true) => return self.set_standing(Standing::Member),
@@ -209,8 +210,7 @@ impl Bootstrap {
                 self.act_on(raft, &answers).await;
             }
 
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 

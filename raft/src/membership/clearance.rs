@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures_util::future::join_all;
 use openraft::LogIdOptionExt;
+use switchboard_deadline::Backoff;
 use tokio::time::sleep;
 use tracing::info;
 
@@ -93,9 +94,8 @@ impl Clearance {
         self.lock().clone()
     }
 
-    /// Whether this node considers the requests of a candidate with this membership. `None` stands
-    /// for a candidate of an earlier release.
-    pub(crate) fn may_vote_for(&self, candidate: Option<&MembershipVersion>) -> bool {
+    /// Whether this node considers the requests of a candidate with this membership.
+    pub(crate) fn may_vote_for(&self, candidate: &MembershipVersion) -> bool {
         let local = &self.members.local;
         let own = local.membership_version();
         if own.is_settled() && self.members.membership().voter_ids().eq([local.id]) {
@@ -104,10 +104,8 @@ impl Clearance {
         }
 
         // A node that is merely late may be needed for the majority of the later voters.
-        let is_later =
-            |other: &MembershipVersion| own.logged_at < other.logged_at || own.lacks(other);
-        local.elections.is_cleared()
-            || (candidate.is_none_or(is_later) && !self.detector.has_found())
+        let is_later = own.logged_at < candidate.logged_at || own.lacks(candidate);
+        local.elections.is_cleared() || (is_later && !self.detector.has_found())
     }
 
     /// Waits for the clearance, and grants it.
@@ -138,7 +136,7 @@ impl Clearance {
 
     /// Probes the listed nodes until their answers suffice, or this node is an old copy.
     async fn ask_others(&self) {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         while !self.detector.has_found() {
             let probes = self
                 .others
@@ -170,8 +168,7 @@ impl Clearance {
             };
 
             *self.lock() = Some(waits_for(&obstacles));
-            sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            sleep(backoff.next_pause()).await;
         }
     }
 

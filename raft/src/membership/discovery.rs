@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
+use switchboard_deadline::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
@@ -168,7 +169,7 @@ impl Discovery {
             self.api_address_differs().await;
         }
 
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         let mut hint = None;
         while !*self.members.local.removed.borrow() {
             let answers = self.round(hint.take()).await;
@@ -193,8 +194,7 @@ impl Discovery {
                 None => hint = self.act_without_leader(&answers).await,
             }
 
-            sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            sleep(backoff.next_pause()).await;
         }
         None
     }

@@ -125,18 +125,6 @@ impl OldCopyDetector {
         }
     }
 
-    /// Judges this node by a member of an earlier release, which tells no membership, and acts as
-    /// its leader. The only voter that has voted for itself can have no other leader.
-    pub(crate) fn meet_leader(&self, leader: NodeId) {
-        let metrics = self.members.raft.server_metrics().borrow_watched().clone();
-        let own = self.members.local.id;
-        let is_alone = metrics.membership_config.voter_ids().eq([own])
-            && metrics.vote.leader_id.node_id == own;
-        if is_alone && self.members.local.membership_version().is_settled() && !self.has_found() {
-            self.declare_old_copy(leader);
-        }
-    }
-
     /// Term and id of the leader that this node has last voted for.
     fn last_leader(&self) -> (u64, NodeId) {
         let leader = self
@@ -260,7 +248,7 @@ impl OldCopyDetector {
         let local = &self.members.local;
         let to = Destination::node(ANY_NODE, address);
         let link = Link::open(local, &to, Purpose::Discovery).await;
-        if let Some(other) = link.ok().and_then(|link| link.membership) {
+        if let Ok(other) = link.map(|link| link.membership) {
             self.judge(&other, local.limits.answer_within).await;
         }
     }

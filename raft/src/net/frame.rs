@@ -2,10 +2,10 @@
 //!
 //! ```text
 //! connector:  "SWBR" 1           the owner's listener reads this much and hands the stream over
-//!             frame(hello)       ends with the connector's membership version, from version 3 on
+//!             frame(hello)       ends with the connector's membership version
 //! acceptor:   frame(greeting)    a welcome, or a refusal that ends the stream
-//!             frame(formats)     after a welcome to version 2 and later
-//!             frame(membership)  after a welcome to version 3 and later
+//!             frame(formats)     after a welcome
+//!             frame(membership)  after a welcome
 //! both:       frames             depending on the purpose
 //! ```
 //! A frame is a length (u32 LE) and as many bytes of postcard. A hello begins with a byte for its
@@ -44,17 +44,7 @@ pub const PREAMBLE: &[u8; 5] = b"SWBR\x01";
 /// Format of a hello. It is raised only if the fields that lead to a common version change.
 const HELLO_FORMAT: u8 = 2;
 /// Oldest and newest version of the messages after the greeting that this crate speaks.
-pub(crate) const SPEAKS: (u8, u8) = (1, 5);
-/// From this version on the acceptor's [`Formats`] follow its welcome.
-pub(crate) const SENDS_FORMATS: u8 = 2;
-/// From this version on both ends tell their [`MembershipVersion`].
-pub(crate) const SENDS_MEMBERSHIP: u8 = 3;
-/// From this version on a [`LoadingAnswer`] takes the place of each [`AppendAnswer`].
-pub(crate) const SENDS_LOADING: u8 = 4;
-/// From this version on a [`FollowerAnswer`] takes the place of each [`LoadingAnswer`].
-pub(crate) const SENDS_STALL: u8 = 5;
-/// From this version on a [`ReadMessage`] takes the place of each [`EarlierReadMessage`].
-pub(crate) const SENDS_VOTE: u8 = 5;
+pub(crate) const SPEAKS: (u8, u8) = (5, 5);
 
 pub(crate) type FramedStream = Framed<Box<dyn Stream>, LengthDelimitedCodec>;
 
@@ -67,8 +57,6 @@ impl Message for Formats {}
 impl Message for MembershipVersion {}
 impl Message for AppendMessage {}
 impl Message for AppendAnswer {}
-impl Message for LoadingAnswer {}
-impl Message for FollowerAnswer {}
 impl Message for SnapshotHead {}
 impl Message for SnapshotAnswer {}
 impl<C: Call> Message for Request<C> {}
@@ -79,11 +67,6 @@ impl<C: Call> Message for Answer<C> {}
 pub(crate) trait Call: Serialize + DeserializeOwned {
     const PURPOSE: Purpose;
     type Answer: Serialize + DeserializeOwned;
-
-    /// Frame of this request for a stream of a version.
-    fn request(self, number: u64, _version: u8) -> io::Result<Bytes> {
-        encode(&Request { number, body: self })
-    }
 }
 
 impl Call for VoteMessage {
@@ -92,19 +75,6 @@ impl Call for VoteMessage {
 }
 
 impl Call for ReadMessage {
-    const PURPOSE: Purpose = Purpose::Read;
-    type Answer = ReadAnswer;
-
-    fn request(self, number: u64, version: u8) -> io::Result<Bytes> {
-        if version >= SENDS_VOTE {
-            encode(&Request { number, body: self })
-        } else {
-            EarlierReadMessage.request(number, version)
-        }
-    }
-}
-
-impl Call for EarlierReadMessage {
     const PURPOSE: Purpose = Purpose::Read;
     type Answer = ReadAnswer;
 }
@@ -158,7 +128,7 @@ pub(crate) enum Purpose {
     /// Questions about the identity of a node, as before it is added. They need no known nonces
     /// either.
     Join,
-    /// Announcements of a node to any node at an address. Releases without them refuse the hello.
+    /// Announcements of a node to any node at an address.
     Discovery,
 }
 
@@ -176,11 +146,12 @@ pub(crate) struct Hello {
     pub(crate) speaks: (u8, u8),
     /// Formats that the connector's application reads and writes.
     pub(crate) formats: Formats,
-    /// Membership of the connector, unless it runs an earlier release. It follows the other fields,
-    /// where such a release ignores it.
-    #[serde(skip)]
-    pub(crate) membership: Option<MembershipVersion>,
+    /// Membership of the connector.
+    pub(crate) membership: MembershipVersion,
 }
+
+/// Start of a [`Hello`], which all versions share: cluster, ids and nonces, purpose, and versions.
+type HelloStart = (String, [u64; 4], Purpose, (u8, u8));
 
 /// The answer to a hello.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -200,7 +171,8 @@ pub(crate) enum Refusal {
     #[error("it uses handshake version {theirs}, this node {ours}; upgrade the older node")]
     HelloForm { theirs: u8, ours: u8 },
     #[error(
-        "it speaks versions {theirs:?} of the protocol, this member {ours:?}; upgrade the older node"
+        "it speaks versions {theirs:?} of the protocol, this member {ours:?}; upgrade the older \
+         node, and take a release before 0.6.0 through 0.6.0 as the step between"
     )]
     Version { theirs: (u8, u8), ours: (u8, u8) },
     #[error(
@@ -227,10 +199,8 @@ pub(crate) enum Refusal {
          directory, --join and a new id, or with --nodes"
     )]
     Removed(NodeId),
-    /// Only for a connector that has told its membership.
     #[error("node {0} has missed a change of the members, so it can't lead")]
     Outdated(NodeId),
-    /// Only for a connector that has told its membership.
     #[error("node {0} runs on an old copy of its data directory; start it with an empty one")]
     OldCopy(NodeId),
 }
@@ -250,35 +220,26 @@ pub(crate) fn common_version(theirs: (u8, u8)) -> Result<u8, Refusal> {
 
 impl Hello {
     pub(crate) fn encode(&self) -> Bytes {
-        let frame = match &self.membership {
-            Some(membership) => postcard::to_extend(&(self, membership), vec![HELLO_FORMAT]),
-            None => postcard::to_extend(self, vec![HELLO_FORMAT]),
-        };
+        let frame = postcard::to_extend(self, vec![HELLO_FORMAT]);
         frame.expect("a hello is plain data").into()
     }
 
-    pub(crate) fn decode(frame: &[u8]) -> Result<Hello, Refusal> {
-        match frame {
-            [HELLO_FORMAT, hello @ ..] => {
-                let (hello, rest): (Hello, _) =
-                    postcard::take_from_bytes(hello).map_err(|_| Refusal::Garbage)?;
-                let (_, newest_version) = hello.speaks;
-                let membership = if newest_version >= SENDS_MEMBERSHIP {
-                    postcard::from_bytes(rest).ok()
-                } else {
-                    None
-                };
-                Ok(Hello {
-                    membership,
-                    ..hello
-                })
-            }
-            [theirs, ..] => Err(Refusal::HelloForm {
-                theirs: *theirs,
+    /// Decodes the hello of a connector. Also returns the version of the messages to speak.
+    pub(crate) fn decode(frame: &[u8]) -> Result<(Hello, u8), Refusal> {
+        let (&format, fields) = frame.split_first().ok_or(Refusal::Garbage)?;
+        if format != HELLO_FORMAT {
+            return Err(Refusal::HelloForm {
+                theirs: format,
                 ours: HELLO_FORMAT,
-            }),
-            [] => Err(Refusal::Garbage),
+            });
         }
+
+        // The version comes first, because the hello of another version may lack the later fields.
+        let (.., speaks) =
+            postcard::from_bytes::<HelloStart>(fields).map_err(|_| Refusal::Garbage)?;
+        let version = common_version(speaks)?;
+        let hello = postcard::from_bytes(fields).map_err(|_| Refusal::Garbage)?;
+        Ok((hello, version))
     }
 }
 
@@ -301,56 +262,10 @@ pub(crate) struct AppendAnswer {
     pub(crate) short: Option<Space>,
     #[serde(with = "layout")]
     pub(crate) result: AppendResult<TypeConfig>,
-}
-
-/// An [`AppendAnswer`], and whether the acceptor loads its state.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct LoadingAnswer {
-    pub(crate) append: AppendAnswer,
+    /// Whether the acceptor loads its state.
     pub(crate) loading: bool,
-}
-
-/// An [`AppendAnswer`], with the condition of the acceptor.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct FollowerAnswer {
-    pub(crate) append: AppendAnswer,
-    pub(crate) loading: bool,
+    /// Part of the acceptor that stands still, if any.
     pub(crate) stall: Option<Stall>,
-}
-
-impl FollowerAnswer {
-    /// Frame for a stream of this version.
-    pub(crate) fn encode(self, version: u8) -> io::Result<Bytes> {
-        match version {
-            SENDS_STALL.. => encode(&self),
-            SENDS_LOADING => encode(&LoadingAnswer {
-                append: self.append,
-                loading: self.loading,
-            }),
-            _ => encode(&self.append),
-        }
-    }
-}
-
-impl From<LoadingAnswer> for FollowerAnswer {
-    fn from(LoadingAnswer { append, loading }: LoadingAnswer) -> FollowerAnswer {
-        FollowerAnswer {
-            append,
-            loading,
-            stall: None,
-        }
-    }
-}
-
-impl From<AppendAnswer> for FollowerAnswer {
-    /// Members of earlier releases answer only after their load.
-    fn from(append: AppendAnswer) -> FollowerAnswer {
-        FollowerAnswer {
-            append,
-            loading: false,
-            stall: None,
-        }
-    }
 }
 
 /// Request for `Vote`.
@@ -377,10 +292,6 @@ pub(crate) struct ReadMessage {
     #[serde(with = "layout")]
     pub(crate) vote: Option<Vote>,
 }
-
-/// Request for `Read` before [`SENDS_VOTE`].
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct EarlierReadMessage;
 
 /// Answer for `Read`: the index up to which a reader must have applied, or the reason why there is
 /// none.

@@ -12,7 +12,9 @@ use tokio::time::Instant;
 
 use super::decoder::Decoder;
 use super::discovery::ANY_NODE;
-use super::frame::{self, Answer, Call, FramedStream, Greeting, Hello, PREAMBLE, Purpose, Refusal};
+use super::frame::{
+    self, Answer, Call, FramedStream, Greeting, Hello, PREAMBLE, Purpose, Refusal, Request,
+};
 use super::local_member::LocalMember;
 use crate::entry::MemberRecord;
 use crate::membership_version::MembershipVersion;
@@ -99,14 +101,12 @@ impl LinkError {
 /// A connection after the greeting.
 pub(crate) struct Link {
     pub(crate) wire: FramedStream,
-    /// Version of the messages.
-    pub(super) version: u8,
     /// Number of the next request.
     pub(crate) next: u64,
     /// Start of the silence, while an answer is outstanding.
     pub(crate) silent_since: Option<Instant>,
-    /// Membership of the acceptor at the greeting, unless it runs an earlier release.
-    pub(crate) membership: Option<MembershipVersion>,
+    /// Membership of the acceptor at the greeting.
+    pub(crate) membership: MembershipVersion,
 }
 
 impl Link {
@@ -158,13 +158,11 @@ impl Link {
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
 
         match greeted.map_err(|source| LinkError::unreachable(to, source))? {
-            (Greeting::Welcome { version }, mut link) => {
-                frame::common_version((version, version))
-                    .map_err(|refusal| LinkError::refused(to, refusal))?;
+            Ok(mut link) => {
                 frame::allow_large(&mut link.wire, &local.limits);
                 Ok(link)
             }
-            (Greeting::Refused(refusal), _) => {
+            Err(refusal) => {
                 if refusal == Refusal::Removed(local.id) {
                     local.removed.send_replace(true);
                 }
@@ -177,7 +175,7 @@ impl Link {
         local: &LocalMember,
         to: &Destination,
         purpose: Purpose,
-    ) -> io::Result<(Greeting, Link)> {
+    ) -> io::Result<Result<Link, Refusal>> {
         let mut stream = local.connect.connect(&to.address).await?;
         // Only the greeting is measured, which is one round trip: connecting may have waited for a
         // lost machine or network.
@@ -194,7 +192,7 @@ impl Link {
             purpose,
             speaks: frame::SPEAKS,
             formats: local.formats,
-            membership: Some(local.membership_version()),
+            membership: local.membership_version(),
         };
         wire.send(hello.encode()).await?;
 
@@ -205,31 +203,26 @@ impl Link {
                 .round_trips
                 .measured(to.id, connected.elapsed());
         }
-        let greeting = local.decoder.decode(Ok(greeting))?;
 
-        let mut membership = None;
-        let mut spoken = frame::SPEAKS.0;
-        if let Greeting::Welcome { version } = greeting {
-            spoken = version;
-            let formats = if version >= frame::SENDS_FORMATS {
-                Some(local.decoder.next(&mut wire).await?)
-            } else {
-                None
-            };
-            local.peer_formats.record(to.id, formats);
-            if version >= frame::SENDS_MEMBERSHIP {
-                membership = Some(local.decoder.next(&mut wire).await?);
-            }
+        let welcome = match local.decoder.decode(Ok(greeting))? {
+            Greeting::Welcome { version } => frame::common_version((version, version)),
+            Greeting::Refused(refusal) => Err(refusal),
+        };
+        if let Err(refusal) = welcome {
+            return Ok(Err(refusal));
         }
+
+        let formats = local.decoder.next(&mut wire).await?;
+        local.peer_formats.record(to.id, formats);
+        let membership = local.decoder.next(&mut wire).await?;
 
         let link = Link {
             wire,
-            version: spoken,
             next: 1,
             silent_since: None,
             membership,
         };
-        Ok((greeting, link))
+        Ok(Ok(link))
     }
 
     /// Whether the peer has not closed the connection, and has not left an answer open for
@@ -257,7 +250,8 @@ impl Link {
     ) -> io::Result<C::Answer> {
         let number = self.next;
         self.next += 1;
-        self.wire.send(body.request(number, self.version)?).await?;
+        let request = frame::encode(&Request { number, body })?;
+        self.wire.send(request).await?;
 
         loop {
             let answer: Answer<C> = decoder.next(&mut self.wire).await?;

@@ -108,13 +108,12 @@ impl LoadingPeers {
     }
 }
 
-/// Formats that members read and write, as each reported when it was last connected to. A member
-/// that does not report them runs a release from before that was possible.
+/// Formats that members read and write, as each reported when it was last connected to.
 #[derive(Debug, Default)]
-pub(crate) struct PeerFormats(Mutex<BTreeMap<NodeId, Option<Formats>>>);
+pub(crate) struct PeerFormats(Mutex<BTreeMap<NodeId, Formats>>);
 
 impl PeerFormats {
-    pub(super) fn record(&self, id: NodeId, formats: Option<Formats>) {
+    pub(super) fn record(&self, id: NodeId, formats: Formats) {
         self.0
             .lock()
             .expect("nothing panics while it holds the formats")
@@ -129,8 +128,6 @@ impl PeerFormats {
             .expect("nothing panics while it holds the formats");
         known
             .get(&id)
-            .copied()
-            .flatten()
             .is_some_and(|formats| formats.can_read(format))
     }
 }

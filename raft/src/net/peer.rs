@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::{Sink, Stream, StreamExt, stream};
 use openraft::alias;
 use openraft::base::{BoxFuture, BoxStream};
@@ -25,10 +25,7 @@ use openraft::{LogIdOptionExt, OptionalSend};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::Instrument;
 
-use super::frame::{
-    self, AppendAnswer, AppendMessage, FollowerAnswer, LoadingAnswer, Purpose, VoteAnswer,
-    VoteMessage,
-};
+use super::frame::{self, AppendAnswer, AppendMessage, Purpose, VoteAnswer, VoteMessage};
 use super::link::{Destination, Link, LinkError, LinkPool};
 use super::local_member::LocalMember;
 use super::transfer;
@@ -173,9 +170,9 @@ impl Peer {
         }
     }
 
-    /// Makes a leader or a candidate step down for a later vote that names this member. Members
-    /// before 0.3.0 invent one when a transfer is slow, and openraft would take it and go on. A
-    /// vote for nobody in that term elects no member, so it is safe.
+    /// Makes a leader or a candidate step down for a later vote that names this member. This
+    /// member never cast it, and openraft would take it and go on. A vote for nobody in that term
+    /// elects no member, so it is safe.
     fn disown(&self, vote: &mut Vote) {
         if !vote.committed && vote.leader_id.node_id == self.local.id {
             vote.leader_id.node_id = NOBODY;
@@ -466,17 +463,14 @@ where
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<AppendResult<TypeConfig>>> {
         loop {
             let frame = ready!(self.wire().poll_next(cx)).ok_or(io::ErrorKind::UnexpectedEof)?;
-            let FollowerAnswer {
-                append,
-                loading,
-                stall,
-            } = self.decode(frame)?;
+            let Peer { local, to, .. } = &*self.peer;
             let AppendAnswer {
                 number,
                 short,
                 result: answer,
-            } = append;
-            let Peer { local, to, .. } = &*self.peer;
+                loading,
+                stall,
+            } = local.decoder.decode(frame)?;
             local.loading_peers.record(to.id, loading);
             local.stalls.record(to.id, stall);
             local.disk_pressure.record(to.id, short);
@@ -500,16 +494,6 @@ where
                 }
                 _ => {}
             }
-        }
-    }
-
-    fn decode(&self, frame: io::Result<BytesMut>) -> io::Result<FollowerAnswer> {
-        let link = self.link.as_ref().expect("checked before every poll");
-        let decoder = &self.peer.local.decoder;
-        match link.version {
-            frame::SENDS_STALL.. => decoder.decode(frame),
-            frame::SENDS_LOADING => decoder.decode::<LoadingAnswer>(frame).map(Into::into),
-            _ => decoder.decode::<AppendAnswer>(frame).map(Into::into),
         }
     }
 

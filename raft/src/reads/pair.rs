@@ -20,7 +20,6 @@
 //! - *During a change of the members* the latest membership is not committed, or is joint. Reads
 //!   then take a round of heartbeats.
 //! - *An old copy* may have forgotten a vote. A member without its clearance sends none.
-//! - *Earlier releases* send no vote and get none, so their reads take a round of heartbeats.
 //!
 //! The leader also demands that a majority has answered a heartbeat within its lease, so that a
 //! leader that can't write reports the lack of a majority. This clock can only cause a round of

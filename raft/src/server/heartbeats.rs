@@ -35,7 +35,7 @@ use super::{follower_answer, safeguards};
 use crate::apply::OpenRaft;
 use crate::entry::TypeConfig;
 use crate::log::LogReader;
-use crate::net::frame::{AppendMessage, FramedStream};
+use crate::net::frame::{self, AppendMessage, FramedStream};
 use crate::net::local_member::LocalMember;
 
 type Heartbeat = AppendEntriesRequest<TypeConfig>;
@@ -61,7 +61,7 @@ impl<'a> Heartbeats<'a> {
     }
 
     /// Answers heartbeats until the stream ends, or until one was refused.
-    pub(super) async fn serve(self, mut wire: FramedStream, version: u8) -> io::Result<()> {
+    pub(super) async fn serve(self, mut wire: FramedStream) -> io::Result<()> {
         let idle_max = self.local.limits.idle_max;
         while let Some(frame) = Deadline::after(idle_max).limit(wire.next()).await? {
             let AppendMessage::Append(number, heartbeat) = self.local.decoder.decode(frame)? else {
@@ -79,7 +79,7 @@ impl<'a> Heartbeats<'a> {
 
             let answer = follower_answer(self.local, number, result);
             Deadline::after(idle_max)
-                .limit(wire.send(answer.encode(version)?))
+                .limit(wire.send(frame::encode(&answer)?))
                 .await??;
             if refused {
                 break;

@@ -31,9 +31,9 @@ use crate::membership::discovery::Discovery;
 use crate::membership::old_copy::OldCopyDetector;
 use crate::net::discovery::Announcement;
 use crate::net::frame::{
-    self, Answer, AppendAnswer, AppendMessage, Call, EarlierReadMessage, FollowerAnswer,
-    FoundingMessage, FramedStream, Greeting, Hello, JoinMessage, Purpose, ReadAnswer, ReadMessage,
-    Refusal, Request, SnapshotAnswer, SnapshotHead, VoteAnswer, VoteMessage,
+    self, Answer, AppendAnswer, AppendMessage, Call, FoundingMessage, FramedStream, Greeting,
+    Hello, JoinMessage, Purpose, ReadAnswer, ReadMessage, Refusal, Request, SnapshotAnswer,
+    SnapshotHead, VoteAnswer, VoteMessage,
 };
 use crate::net::local_member::LocalMember;
 use crate::net::transfer;
@@ -133,8 +133,8 @@ impl Server {
             Some(Err(e)) if e.kind() == io::ErrorKind::InvalidData => Err(Refusal::Garbage),
             Some(frame) => Hello::decode(&frame?),
         };
-        let hello = match hello {
-            Ok(hello) => hello,
+        let (hello, version) = match hello {
+            Ok(decoded) => decoded,
             Err(refusal) => return self.refuse(&mut wire, refusal).await,
         };
 
@@ -143,24 +143,17 @@ impl Server {
             .record("purpose", field::debug(hello.purpose));
 
         // This comes before the checks, which refuse the peer if this node is an old copy.
-        if let Some(other) = &hello.membership {
-            self.detector.meet(other).await;
+        self.detector.meet(&hello.membership).await;
+        if let Err(refusal) = self.check(&hello) {
+            return self.refuse(&mut wire, refusal).await;
         }
-        let version = match self.check(&hello) {
-            Ok(version) => version,
-            Err(refusal) => return self.refuse(&mut wire, refusal).await,
-        };
 
         let welcome = async {
             wire.feed(frame::encode(&Greeting::Welcome { version })?)
                 .await?;
-            if version >= frame::SENDS_FORMATS {
-                wire.feed(frame::encode(&self.local.formats)?).await?;
-            }
-            if version >= frame::SENDS_MEMBERSHIP {
-                wire.feed(frame::encode(&self.local.membership_version())?)
-                    .await?;
-            }
+            wire.feed(frame::encode(&self.local.formats)?).await?;
+            wire.feed(frame::encode(&self.local.membership_version())?)
+                .await?;
             SinkExt::<Bytes>::flush(&mut wire).await
         };
         Deadline::after(self.local.limits.hello_within)
@@ -172,14 +165,14 @@ impl Server {
         // Until here the peer was unknown, and could send only small frames.
         frame::allow_large(&mut wire, &self.local.limits);
         match hello.purpose {
-            Purpose::Append => self.serve_appends(wire, version).await,
+            Purpose::Append => self.serve_appends(wire).await,
             Purpose::Heartbeat => {
                 Heartbeats::new(&self.raft, &self.log, &self.local)
-                    .serve(wire, version)
+                    .serve(wire)
                     .await
             }
             Purpose::Vote => self.serve_votes(wire, &hello).await,
-            Purpose::Read => self.serve_reads(wire, hello.from, version).await,
+            Purpose::Read => self.serve_reads(wire, hello.from).await,
             Purpose::Snapshot => self.serve_snapshots(wire).await,
             Purpose::Founding => self.serve_founding(wire, &hello).await,
             Purpose::Join => self.serve_join(wire).await,
@@ -197,10 +190,9 @@ impl Server {
     }
 
     /// Checks that the peer is a member of the same group, looks for this very node and data
-    /// directory, and writes a format that this member reads. Returns the message version to speak.
-    fn check(&self, hello: &Hello) -> Result<u8, Refusal> {
+    /// directory, and writes a format that this member reads.
+    fn check(&self, hello: &Hello) -> Result<(), Refusal> {
         let local = &self.local;
-        let version = frame::common_version(hello.speaks)?;
         if hello.cluster != local.cluster {
             return Err(Refusal::Cluster {
                 theirs: hello.cluster.clone(),
@@ -209,7 +201,7 @@ impl Server {
         }
         // Discovery looks for whichever node is at this address.
         if hello.purpose == Purpose::Discovery {
-            return Ok(version);
+            return Ok(());
         }
 
         // A nonce of 0 means that the peer expects no particular data directory.
@@ -224,7 +216,7 @@ impl Server {
         }
         // With these purposes the peer only learns which directory this node has.
         if matches!(hello.purpose, Purpose::Founding | Purpose::Join) {
-            return Ok(version);
+            return Ok(());
         }
 
         let reads = local.formats;
@@ -262,36 +254,23 @@ impl Server {
         if self.progress.was_removed(hello.from) {
             return Err(Refusal::Removed(hello.from));
         }
-        self.check_membership(hello)?;
-
-        Ok(version)
+        self.check_membership(hello)
     }
 
     /// Keeps an old copy and the cluster from changing each other's logs and terms.
     fn check_membership(&self, hello: &Hello) -> Result<(), Refusal> {
-        let acts_as_leader = matches!(
-            hello.purpose,
-            Purpose::Append | Purpose::Heartbeat | Purpose::Snapshot
-        );
-        if hello.membership.is_none() && acts_as_leader {
-            self.detector.meet_leader(hello.from);
+        if self.detector.has_found() {
+            return Err(Refusal::OldCopy(self.local.id));
         }
 
-        match hello.membership {
-            Some(_) if self.detector.has_found() => Err(Refusal::OldCopy(self.local.id)),
-            // The nearest refusal that earlier releases know.
-            None if self.detector.has_found() => Err(Refusal::OtherDirectory(self.local.id)),
-            Some(other)
-                if hello.purpose != Purpose::Read
-                    && other.lacks(&self.local.membership_version()) =>
-            {
-                Err(Refusal::Outdated(hello.from))
-            }
-            _ => Ok(()),
+        let own = self.local.membership_version();
+        if hello.purpose != Purpose::Read && hello.membership.lacks(&own) {
+            return Err(Refusal::Outdated(hello.from));
         }
+        Ok(())
     }
 
-    async fn serve_appends(&self, wire: FramedStream, version: u8) -> io::Result<()> {
+    async fn serve_appends(&self, wire: FramedStream) -> io::Result<()> {
         // The leader gives a silent stream up and opens another one. Each would stay open here
         // until the disk returns.
         if self.local.stalls.of(self.local.id) == Some(Stall::Disk) {
@@ -317,7 +296,7 @@ impl Server {
             let is_refusal = answer.is_err();
             let answer = follower_answer(&self.local, number, answer);
 
-            let sent = sink.send(answer.encode(version)?);
+            let sent = sink.send(frame::encode(&answer)?);
             Deadline::after(self.local.limits.idle_max)
                 .limit(sent)
                 .await??;
@@ -331,9 +310,7 @@ impl Server {
     async fn serve_votes(&self, mut wire: FramedStream, hello: &Hello) -> io::Result<()> {
         let from = hello.from;
         while let Some(Request { number, body }) = self.next_request(&mut wire).await? {
-            if self.progress.was_removed(from)
-                || !self.clearance.may_vote_for(hello.membership.as_ref())
-            {
+            if self.progress.was_removed(from) || !self.clearance.may_vote_for(&hello.membership) {
                 // The next connection tells a removed member the reason, and has the candidate's
                 // membership of that time.
                 return Ok(());
@@ -352,7 +329,7 @@ impl Server {
                     }
                     answered.map(VoteAnswer::Vote)
                 }
-                // A leader of an earlier release does not know of the load. An election follows.
+                // The leader may not have heard of the load yet. An election follows.
                 VoteMessage::Transfer(request)
                     if *request.to_node_id() == self.local.id && self.local.is_loading() =>
                 {
@@ -373,13 +350,8 @@ impl Server {
         Ok(())
     }
 
-    async fn serve_reads(
-        &self,
-        mut wire: FramedStream,
-        from: NodeId,
-        version: u8,
-    ) -> io::Result<()> {
-        while let Some(request) = self.next_read(&mut wire, version).await? {
+    async fn serve_reads(&self, mut wire: FramedStream, from: NodeId) -> io::Result<()> {
+        while let Some(request) = self.next_request::<ReadMessage>(&mut wire).await? {
             if self.progress.was_removed(from) {
                 return Ok(());
             }
@@ -394,22 +366,6 @@ impl Server {
                 .await?;
         }
         Ok(())
-    }
-
-    async fn next_read(
-        &self,
-        wire: &mut FramedStream,
-        version: u8,
-    ) -> io::Result<Option<Request<ReadMessage>>> {
-        if version >= frame::SENDS_VOTE {
-            return self.next_request(wire).await;
-        }
-
-        let earlier = self.next_request::<EarlierReadMessage>(wire).await?;
-        Ok(earlier.map(|Request { number, .. }| Request {
-            number,
-            body: ReadMessage::default(),
-        }))
     }
 
     async fn serve_founding(&self, mut wire: FramedStream, hello: &Hello) -> io::Result<()> {
@@ -540,14 +496,11 @@ fn follower_answer(
     local: &LocalMember,
     number: u64,
     result: AppendResult<TypeConfig>,
-) -> FollowerAnswer {
-    let append = AppendAnswer {
+) -> AppendAnswer {
+    AppendAnswer {
         number,
         short: local.disk_pressure.own_shortage(),
         result,
-    };
-    FollowerAnswer {
-        append,
         loading: local.is_loading(),
         stall: local.stalls.of(local.id),
     }

@@ -1,6 +1,7 @@
 //! Checks of appends and votes before openraft gets them.
 //!
-//! Leaders up to release 0.3.0 can send a foreign commit or a gap, after a race in their openraft.
+//! openraft trusts its peers, so a race at a leader that sends a foreign commit or a gap would
+//! damage the log of a follower.
 
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 

@@ -165,7 +165,7 @@ async fn leadership_is_not_handed_to_a_loading_member() {
     world.calm_down().await;
     assert_eq!(world.leader().await.0, 3);
 
-    // A leader of an earlier release asks anyway, and then stops.
+    // A leader that has not heard of the load asks anyway, and then stops.
     let (leader, _) = world.nodes[&3].parts();
     leader.trigger().transfer_leader(2).await.unwrap();
     sleep(SECOND / 10).await;

@@ -9,7 +9,8 @@ use tokio::net::TcpStream;
 use crate::harness::{Cluster, patience};
 
 /// Hello as it is on the wire: its format, then cluster, sender and its nonce, receiver and its
-/// nonce, purpose, the versions that the sender speaks, and the formats that it reads and writes.
+/// nonce, purpose, the versions that the sender speaks, the formats that it reads and writes, and
+/// its membership.
 fn hello_of(
     form: u8,
     cluster: &str,
@@ -27,6 +28,7 @@ fn hello_of(
         purpose,
         speaks,
         (1u8, writes, writes),
+        [9u8, 0, 0, 0, 0, 0, 0, 0, 0],
     );
     let mut bytes = vec![form];
     bytes.extend(postcard::to_allocvec(&fields).unwrap());
@@ -34,7 +36,7 @@ fn hello_of(
 }
 
 fn hello(cluster: &str, to: u64, to_nonce: u64, purpose: u8) -> Vec<u8> {
-    hello_of(FORM, cluster, (to, to_nonce), purpose, (1, 1), 1)
+    hello_of(FORM, cluster, (to, to_nonce), purpose, (1, 5), 1)
 }
 
 const FORM: u8 = 2;
@@ -74,13 +76,20 @@ impl Visitor {
             .expect("an answer or the end of the stream")
     }
 
+    /// Reads a welcome, and the formats and the membership that follow it.
+    async fn expect_welcome(&mut self) {
+        assert_eq!(self.frame().await.unwrap(), WELCOME);
+        self.frame().await.expect("the formats");
+        self.frame().await.expect("the membership");
+    }
+
     async fn is_closed(&mut self) -> bool {
         self.frame().await.is_none()
     }
 }
 
-/// Welcome in version 1.
-const WELCOME: &[u8] = &[0, 1];
+/// Welcome in version 5.
+const WELCOME: &[u8] = &[0, 5];
 
 /// The number of the reason in a refusal.
 fn reason(frame: &[u8]) -> u8 {
@@ -109,6 +118,11 @@ async fn strangers_are_refused_in_words() {
             hello_of(FORM, "test", (1, 0), FOUNDING, (6, 9), 1),
             2,
             "only newer versions",
+        ),
+        (
+            hello_of(FORM, "test", (1, 0), APPEND, (1, 4), 1),
+            2,
+            "only older versions",
         ),
         (
             hello_of(FORM, "test", (1, 0), APPEND, (1, 9), 2),
@@ -158,7 +172,7 @@ async fn oversized_frames_and_garbage_end_a_stream_and_nothing_else() {
     ] {
         let mut greeted = Visitor::to(&cluster, 1).await;
         greeted.send(&framed(&hello("test", 1, 0, FOUNDING))).await;
-        assert_eq!(greeted.frame().await.unwrap(), WELCOME);
+        greeted.expect_welcome().await;
         greeted.send(&garbage).await;
         assert!(greeted.is_closed().await, "{garbage:?}");
     }
@@ -180,7 +194,7 @@ async fn streams_above_the_limit_are_closed() {
     for _ in 0..4 {
         let mut visitor = Visitor::to(&cluster, 1).await;
         visitor.send(&framed(&hello("test", 1, 0, FOUNDING))).await;
-        assert_eq!(visitor.frame().await.unwrap(), WELCOME);
+        visitor.expect_welcome().await;
         kept.push(visitor);
     }
     assert!(Visitor::to(&cluster, 1).await.is_closed().await);

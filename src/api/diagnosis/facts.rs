@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_wire::bodies::{
+use switchboard_wire::http::{
     Cluster, Gateway, Gateways, Member, MessageStoreReport, PushResults, ServerList, WebhookList,
 };
 use switchboard_wire::process_report::StalledPart;

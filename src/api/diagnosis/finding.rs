@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use switchboard_wire::bodies::{FindingLevel, ServerFinding};
+use switchboard_wire::http::{FindingLevel, ServerFinding};
 
 /// Effects that several parts of the cluster can have.
 pub(super) const NO_NEW_CLIENTS: &str = "New clients can’t connect";

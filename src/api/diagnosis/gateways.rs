@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use switchboard_wire::bodies::Gateway;
+use switchboard_wire::http::Gateway;
 use switchboard_wire::process_report::LostGateway;
 
 use super::facts::{Facts, silence_ms};

@@ -7,12 +7,11 @@
 //!
 //! Invariants:
 //! - No read needs a majority.
-//! - A fact that can't be read is a finding, unless the key or the release withholds it.
+//! - A fact that can't be read is a finding, unless the key may not read it.
 //! - One fault has one finding, and a fleet gets no more findings than a few processes.
 //!
 //! The facts are read with the key of the caller. So a diagnosis shows nothing that the caller
-//! could not read, and the command line can run the same code against a process of an earlier
-//! release.
+//! could not read.
 
 mod clients;
 mod facts;
@@ -32,7 +31,7 @@ mod user;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::FindingLevel;
+use switchboard_wire::http::FindingLevel;
 
 use facts::{Facts, silence_ms};
 pub use finding::{Finding, NO_WRITES, Subject};
@@ -40,8 +39,9 @@ use phrases::{counted, duration, sentence};
 pub use phrases::{node_name, with_hosts};
 pub(crate) use processes::OWN_REPORT;
 pub use processes::{Process, ProcessList, ProcessRole};
-pub use source::{ReadError, Source};
-pub use user::{GatewayOnPath, GatewayState, UserDiagnosis, UserFacts, UserRecord};
+pub(crate) use source::{ReadError, Source};
+pub(crate) use user::UserFacts;
+pub use user::{GatewayOnPath, GatewayState, UserDiagnosis, UserRecord};
 
 /// Most findings of one sort.
 const NAMED_MAX: usize = 5;
@@ -62,7 +62,7 @@ pub struct Diagnosis {
 
 impl Diagnosis {
     /// Reads the facts, and judges them. With silent processes, that takes some seconds.
-    pub async fn of(source: &dyn Source) -> Self {
+    pub(crate) async fn of(source: &dyn Source) -> Self {
         Self::of_facts(Facts::read(source).await)
     }
 

@@ -1,7 +1,7 @@
 //! Findings about the directory nodes. A silent node that takes the message store down is one
 //! fault, and gets one finding.
 
-use switchboard_wire::bodies::Member;
+use switchboard_wire::http::Member;
 use switchboard_wire::process_report::StalledPart;
 
 use super::facts::{Facts, is_silent};

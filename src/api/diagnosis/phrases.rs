@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use switchboard_wire::bodies::Member;
+use switchboard_wire::http::Member;
 
 /// Most names that a sentence lists.
 const NAMES_MAX: usize = 3;

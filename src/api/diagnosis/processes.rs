@@ -33,8 +33,7 @@ pub struct Process {
     pub id: String,
     /// Version of the program; `null` if the process does not answer.
     pub version: Option<String>,
-    /// State of the process; `null` if it does not answer, loads its state, or runs a release
-    /// before 0.6.0.
+    /// State of the process; `null` if it does not answer, or loads its state.
     pub report: Option<ProcessReport>,
 }
 

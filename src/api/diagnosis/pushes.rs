@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use switchboard_wire::bodies::{
+use switchboard_wire::http::{
     FailingGateway, FindingLevel, Gateway, OutageCause, PushCounts, PushOutage, PushResults,
     ServerState, TargetStatus,
 };
@@ -257,7 +257,7 @@ pub(super) fn outages(pushes: &PushResults, is_store_named: bool) -> Vec<Finding
 
     if recent().next().is_none() && total(pushes, OUTAGE_MS, |it| it.unavailable) > 0 {
         let title = String::from("Pushes find no answer in the directory or the message store");
-        let text = "The process that took them did not say which. It may run an earlier release.";
+        let text = "The process that took them did not say which.";
         let remedy = "Look at /readyz and at the log of every gateway and directory node.";
         findings.push(finding(title).bad(SOME_FAIL).text(text).remedy(remedy));
     }
@@ -333,10 +333,10 @@ pub(super) fn unknown(facts: &Facts) -> Option<Finding> {
     let text = format!(
         "No report came from {names}, so the pushes that services send there are not seen."
     );
-    (!missing.is_empty()).then(|| finding.text(text).remedy(upgrade(&names)))
+    (!missing.is_empty()).then(|| finding.text(text).remedy(check_path(&names)))
 }
 
 /// Remedy for processes that run, and send no report.
-pub(super) fn upgrade(names: &str) -> String {
-    format!("Upgrade {names} to this release. If that is done, check the network path there.")
+pub(super) fn check_path(names: &str) -> String {
+    format!("Check the network path to {names}, and the log there.")
 }

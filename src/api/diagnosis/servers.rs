@@ -1,11 +1,11 @@
 //! Place of the findings about servers in the diagnosis. `routes/servers` makes these findings.
 
-use switchboard_wire::bodies::{EndedServer, ServerEndCause};
+use switchboard_wire::http::{EndedServer, ServerEndCause};
 
 use super::facts::Facts;
 use super::finding::{Finding, MAY_BE_UNREACHED, Subject, UNCONFIRMED, UNREACHED};
 use super::phrases::{listed, sentence};
-use super::pushes::upgrade;
+use super::pushes::check_path;
 
 /// Kinds of findings that prove that pushes don't arrive.
 const CERTAIN: [&str; 4] = ["stalled", "silent", "detached", "key_revoked"];
@@ -69,6 +69,6 @@ pub(super) fn unreported(facts: &Facts) -> Option<Finding> {
         "No report came from {names}. Servers may be refused unseen, and a lost one may appear \
              as a gateway."
     ))
-    .remedy(upgrade(&names));
+    .remedy(check_path(&names));
     Some(finding)
 }

@@ -8,30 +8,29 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use switchboard_deadline::Deadline;
-use switchboard_wire::bodies::ErrorBody;
+use switchboard_wire::http::ErrorBody;
 
 /// Time limit of one read. A route waits about 2 s for a silent node, and as long for a gateway.
 const READ_WITHIN: Duration = Duration::from_millis(4500);
 
-/// API that answers reads. A process reads its own routes. The command line reads those of a
-/// process that is too old to make a diagnosis.
-pub trait Source: Sync {
+/// API that answers reads. A process reads its own routes.
+pub(crate) trait Source: Sync {
     /// Body of a successful answer to a `GET`.
     fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Bytes, ReadError>>;
 }
 
 /// Reason why a fact is missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReadError {
+pub(crate) struct ReadError {
     /// Status of the refusal; `None` without an answer.
-    pub status: Option<StatusCode>,
+    pub(crate) status: Option<StatusCode>,
     /// Message for people.
-    pub message: String,
+    pub(crate) message: String,
 }
 
 impl ReadError {
     /// Error for a read without a usable answer.
-    pub fn unanswered(why: impl Display) -> Self {
+    pub(crate) fn unanswered(why: impl Display) -> Self {
         Self {
             status: None,
             message: why.to_string(),
@@ -42,7 +41,7 @@ impl ReadError {
     ///
     /// # Errors
     /// The refusal in any other answer.
-    pub fn check(status: StatusCode, body: Bytes) -> Result<Bytes, Self> {
+    pub(crate) fn check(status: StatusCode, body: Bytes) -> Result<Bytes, Self> {
         if status.is_success() {
             return Ok(body);
         }
@@ -57,12 +56,9 @@ impl ReadError {
         })
     }
 
-    /// Whether the key may not read the fact, or the release lacks it. That is no fault.
+    /// Whether the key may not read the fact. That is no fault.
     pub(super) fn is_withheld(&self) -> bool {
-        matches!(
-            self.status,
-            Some(StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)
-        )
+        self.status == Some(StatusCode::FORBIDDEN)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Findings about the message store. A store that no rule needs has none.
 
-use switchboard_wire::bodies::{MessageStoreReport, StoreState};
+use switchboard_wire::http::{MessageStoreReport, StoreState};
 
 use super::facts::Facts;
 use super::finding::{Finding, STORED_PUSHES_FAIL, Subject};

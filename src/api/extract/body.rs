@@ -13,7 +13,8 @@ use http_body_util::BodyExt;
 use serde::de::{Deserialize, DeserializeOwned};
 use serde_json::{Map, Value};
 use switchboard_deadline::Deadline;
-use switchboard_wire::bodies::{ErrorCode, InApp};
+use switchboard_runtime::net::decode_text;
+use switchboard_wire::http::{ErrorCode, InApp};
 
 use super::body_budget::{BodyShare, ListBudget};
 use super::unknown_names::UnknownNames;
@@ -154,12 +155,8 @@ fn parse<'a, T: Deserialize<'a>>(
 
 /// Decodes a body: UTF-8, or UTF-16 with a byte-order mark. The mark is removed.
 pub(crate) fn text(body: &[u8]) -> Result<Cow<'_, str>, Error> {
-    match body {
-        [0xef, 0xbb, 0xbf, text @ ..] => utf8(text).map(Cow::Borrowed),
-        [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes),
-        [0xfe, 0xff, text @ ..] => utf16(text, u16::from_be_bytes),
-        text => utf8(text).map(Cow::Borrowed),
-    }
+    decode_text(body)
+        .map_err(|error| Error::bad_request(format!("body: {error}; send JSON as UTF-8")))
 }
 
 fn utf8(text: &[u8]) -> Result<&str, Error> {
@@ -170,21 +167,6 @@ fn utf8(text: &[u8]) -> Result<&str, Error> {
         ))
     };
     std::str::from_utf8(text).map_err(refused)
-}
-
-fn utf16(text: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, Error> {
-    let refused = || {
-        Error::bad_request("body: begins with the mark of UTF-16 and is none; send JSON as UTF-8")
-    };
-
-    let (pairs, rest) = text.as_chunks();
-    if !rest.is_empty() {
-        return Err(refused());
-    }
-
-    let units = pairs.iter().map(|pair| unit(*pair));
-    let text: Result<String, _> = char::decode_utf16(units).collect();
-    text.map(Cow::Owned).map_err(|_| refused())
 }
 
 /// Reads a body of at most `bytes_max` bytes, which must not be compressed.

@@ -14,7 +14,7 @@ use switchboard_deadline::Deadline;
 use switchboard_push::PushRequest;
 use switchboard_push::shares::SharePermit;
 use switchboard_runtime::lock::Lock;
-use switchboard_wire::bodies::{Applied, ErrorCode};
+use switchboard_wire::http::{Applied, ErrorCode};
 
 use super::Admitted;
 use super::tenant::Tenant;

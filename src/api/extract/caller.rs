@@ -9,7 +9,7 @@ use switchboard_directory::pattern::Pattern;
 use switchboard_directory::{ApiKey, App, ConnectionId, Role, scope};
 use switchboard_push::PushRequest;
 use switchboard_push::key::name_digest;
-use switchboard_wire::bodies::ErrorCode;
+use switchboard_wire::http::ErrorCode;
 
 use super::Admitted;
 use super::tenant::Tenant;

@@ -12,7 +12,7 @@ pub(crate) mod unknown_names;
 pub(crate) mod validity;
 
 use axum::http::{Extensions, StatusCode};
-use switchboard_wire::bodies::ErrorCode;
+use switchboard_wire::http::ErrorCode;
 
 use crate::Error;
 

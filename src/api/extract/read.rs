@@ -10,7 +10,7 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::Revision;
 use switchboard_push::PushRequest;
 use switchboard_push::view::{AtRevision, FreshnessError, TopicSessions, View};
-use switchboard_wire::bodies::ErrorCode;
+use switchboard_wire::http::ErrorCode;
 
 use super::request::{Query, not_within};
 use crate::answer::RevisionHeaders;
@@ -256,7 +256,7 @@ impl Api {
             .map_or(uri.path(), |path| path.as_str());
 
         let forwarded = Deadline::after(fresh.within())
-            .limit(self.backend.pass_on(path))
+            .limit(self.forward(path))
             .await
             .map_err(|_| Error::new(ErrorCode::Timeout, "no directory node answered in time"))??;
 

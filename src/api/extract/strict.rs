@@ -501,7 +501,19 @@ mod tests {
     use serde_json::value::RawValue;
 
     use super::*;
-    use switchboard_wire::bodies::{BanBody, BatchBody, PushBatch, PushBody, SubscribeBody};
+    use switchboard_wire::http::{BanBody, PushBody, SubscribeBody};
+
+    /// Body with a list of objects.
+    #[derive(serde::Deserialize)]
+    struct BatchBody {
+        ops: Vec<Operation>,
+    }
+
+    #[derive(serde::Deserialize)]
+    struct Operation {
+        topics: Option<Vec<String>>,
+        meta: Option<Box<RawValue>>,
+    }
 
     fn why<T: serde::de::DeserializeOwned>(body: &str) -> String {
         parse::<T>(body).err().expect("it is refused")
@@ -534,20 +546,17 @@ mod tests {
         );
         assert!(why::<SubscribeBody>(r#"{"topics":"a"}"#).starts_with("topics: "));
         assert!(why::<SubscribeBody>("{}").contains("missing field `topics`"));
-        let nested = why::<PushBatch>(r#"{"items":[{"user":"a","data":1},{"user":"a","date":1}]}"#);
+        let nested = why::<BatchBody>(r#"{"ops":[{"meta":1},{"mete":1}]}"#);
+        assert_eq!(nested, "ops[1]: unknown field `mete`; did you mean `meta`?");
         assert_eq!(
-            nested,
-            "items[1]: unknown field `date`; did you mean `data`?"
-        );
-        assert_eq!(
-            why::<BatchBody>(r#"{"ops":[{"op":"join","topics":[1]}]}"#),
+            why::<BatchBody>(r#"{"ops":[{"topics":[1]}]}"#),
             "ops[0].topics[0]: not a text"
         );
         assert!(why::<BanBody>("{").starts_with("body: not JSON"));
         assert!(why::<BanBody>("{} {}").starts_with("body: not JSON"));
-        for array in ["[]", r#"[null,"spam"]"#, r#"{"items":[[]]}"#] {
+        for array in ["[]", r#"[null,"spam"]"#, r#"{"ops":[[]]}"#] {
             assert!(
-                parse::<BanBody>(array).is_err() && parse::<PushBatch>(array).is_err(),
+                parse::<BanBody>(array).is_err() && parse::<BatchBody>(array).is_err(),
                 "{array}"
             );
         }
@@ -577,8 +586,8 @@ mod tests {
                 .get(),
             r#"{"any":{"thing":1}}"#
         );
-        let batch: BatchBody =
-            parse(r#"{"seq":1,"ops":[{"op":"meta","serial":7,"meta":{"v":2}}]}"#).unwrap();
+        let batch: BatchBody = parse(r#"{"ops":[{"meta":{"v":2}}]}"#).unwrap();
         assert_eq!(batch.ops[0].meta.as_ref().unwrap().get(), r#"{"v":2}"#);
+        assert_eq!(batch.ops[0].topics, None);
     }
 }

@@ -10,7 +10,7 @@ use switchboard_directory::limits::{DEFAULT_APP, is_app_key};
 use switchboard_directory::{App, Role, scope};
 use switchboard_push::Target;
 use switchboard_push::view::FreshnessError;
-use switchboard_wire::bodies::{APP_HEADER, ErrorCode};
+use switchboard_wire::http::{APP_HEADER, ErrorCode};
 
 use super::caller::Caller;
 use super::request::{self, Query};

@@ -15,7 +15,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ApiKey, App, scope};
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::ErrorCode;
+use switchboard_wire::http::ErrorCode;
 
 use super::caller::Caller;
 use crate::{Backend, Error};

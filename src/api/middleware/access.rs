@@ -15,11 +15,11 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use switchboard_directory::{Role, scope};
 use switchboard_push::view::LINEARIZE_MAX;
-use switchboard_wire::bodies::{Applied, ErrorCode};
+use switchboard_wire::http::{Applied, ErrorCode};
 
 pub(crate) use connections::check_connection;
 
-use super::{parameters, unrouted, way_back};
+use super::{parameters, unrouted};
 use crate::audit::{AuditTarget, AuditedRequest};
 use crate::extract::Admitted;
 use crate::extract::body_budget;
@@ -149,7 +149,6 @@ fn handle(
 ) -> BoxFuture<'static, Response> {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     let answer = (route.handler)(request, api.clone());
-    let answer = way_back::with_warning(api, route.rule.writes_format, answer);
     if !validity.can_end() || route.rule.checks_validity {
         return answer;
     }

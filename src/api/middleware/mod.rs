@@ -6,4 +6,3 @@ pub(crate) mod observe;
 mod parameters;
 pub(crate) mod respell;
 pub(crate) mod unrouted;
-mod way_back;

@@ -1,7 +1,7 @@
 //! Responses without success, by status and code.
 
 use serde_json::{Value, json};
-use switchboard_wire::bodies::ErrorBody;
+use switchboard_wire::http::ErrorBody;
 
 use super::Components;
 use crate::compat::goim::envelope::EnvelopedError;

@@ -119,10 +119,11 @@ fn limits_of_requests(schema: &str, limits: &ApiLimits) -> Vec<(&'static str, Va
 
 /// Limits of the fields in a body of a custom gateway.
 fn limits_of_sessions(schema: &str) -> Vec<(&'static str, Value)> {
-    let of_gateway = || {
-        let shortest = lease::LEASES.start().as_millis();
-        let longest = lease::LEASES.end().as_millis();
-        vec![
+    let shortest = lease::LEASES.start().as_millis();
+    let longest = lease::LEASES.end().as_millis();
+
+    match schema {
+        "SyncBody" => vec![
             ("gateway", name()),
             ("nonce", name()),
             ("lease_ms", json!({"minimum": shortest, "maximum": longest})),
@@ -130,14 +131,8 @@ fn limits_of_sessions(schema: &str) -> Vec<(&'static str, Value)> {
                 "deliver_url",
                 json!({"format": "uri", "maxLength": TEXT_BYTES_MAX}),
             ),
-        ]
-    };
-    let ops = ("ops", json!({"maxItems": BATCH_OPS_MAX}));
-
-    match schema {
-        "OpenSessionBody" => [of_gateway(), vec![("attempt", json!({"minimum": 1}))]].concat(),
-        "SyncBody" => [of_gateway(), vec![ops]].concat(),
-        "BatchBody" => vec![ops],
+            ("ops", json!({"maxItems": BATCH_OPS_MAX})),
+        ],
         "OpBody" => vec![
             (
                 "op",

@@ -42,7 +42,7 @@ impl ChannelEvent<'_> {
             }
         };
 
-        // Clients of our own protocol, and earlier releases, see the sender in the id.
+        // Clients of our own protocol see the sender in the id.
         let suffix = self
             .sender
             .map(|user| format!("@{user}"))

@@ -1,6 +1,6 @@
 //! Responses without success, by status and code.
 
-use switchboard_wire::bodies::ErrorCode;
+use switchboard_wire::http::ErrorCode;
 
 /// Response without success.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,7 +49,6 @@ pub(crate) const COMPACTED: Failure = failure(
     ErrorCode::Compacted,
     "This revision is no longer retained.",
 );
-pub(crate) const GONE: Failure = failure(410, ErrorCode::Gone, "The session is over.");
 pub(crate) const FENCED: Failure = failure(
     412,
     ErrorCode::Fenced,

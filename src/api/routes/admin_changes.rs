@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use switchboard_directory::Revision;
 use switchboard_push::view::VIEW_AGE_MAX;
-use switchboard_wire::bodies::{Applied, ErrorCode};
+use switchboard_wire::http::{Applied, ErrorCode};
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused};
 use switchboard_wire::request::DirectoryRequest;
 

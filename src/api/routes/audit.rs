@@ -8,7 +8,7 @@ use switchboard_directory::Role;
 use switchboard_directory::{AuditRecord, Directory, Revision};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::{AuditEntry, AuditList, InApp};
+use switchboard_wire::http::{AuditEntry, AuditList, InApp};
 
 use crate::extract::read::Freshness;
 use crate::extract::request::Query;

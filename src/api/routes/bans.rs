@@ -13,7 +13,7 @@ use switchboard_directory::limits::{TEXT_BYTES_MAX, is_user};
 use switchboard_directory::{Ban, Directory, Revision, scope};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::{Applied, BanAnswer, BanBody, BanList, BannedBody, ErrorCode};
+use switchboard_wire::http::{Applied, BanAnswer, BanBody, BanList, BannedBody, ErrorCode};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 

@@ -7,10 +7,10 @@ use switchboard_directory::limits::{OP_TOPICS_MAX, is_user};
 use switchboard_directory::scope::Membership;
 use switchboard_directory::{
     BatchDone, ConnectionId, Epoch, Handover, Op, OpOutcome, OpRefused, Per, Policy, Reason,
-    Register, Serial,
+    Register, Revision, Serial,
 };
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::{BatchAnswer, OpAnswer};
+use switchboard_wire::http::OpAnswer;
 
 use super::op_body::OpBody;
 use crate::Error;
@@ -182,13 +182,19 @@ pub(crate) fn object(meta: &RawValue) -> Option<Arc<str>> {
     meta.get().starts_with('{').then(|| meta.get().into())
 }
 
+/// Results of the operations of a batch.
+pub(crate) struct AppliedBatch {
+    pub(super) revision: Revision,
+    pub(super) results: Vec<OpAnswer>,
+}
+
 /// Converts the outcomes of operations into the answer. `subjects` are those of the operations.
-pub(crate) fn answer(epoch: Epoch, subjects: &[OpSubject], done: &BatchDone) -> BatchAnswer {
+pub(crate) fn answer(epoch: Epoch, subjects: &[OpSubject], done: &BatchDone) -> AppliedBatch {
     let results = subjects
         .iter()
         .zip(done.ops.iter())
         .map(|(subject, outcome)| op_answer(epoch, *subject, outcome));
-    BatchAnswer {
+    AppliedBatch {
         revision: done.revision,
         results: results.collect(),
     }

@@ -14,9 +14,9 @@ use switchboard_push::view::Endpoint;
 use switchboard_push::{CallFailure, CallReport, CallRequest};
 use switchboard_runtime::net::http::ListenerInfo;
 use switchboard_runtime::random;
-use switchboard_wire::bodies::{Applied, CallBody, CallResponse, ErrorCode};
 use switchboard_wire::call::{CallAnswer, Interruption, Obstacle};
 use switchboard_wire::delivery::{Message, Payload};
+use switchboard_wire::http::{Applied, CallBody, CallResponse, ErrorCode};
 use switchboard_wire::peer::Who;
 use tokio::time::Instant;
 
@@ -322,7 +322,7 @@ fn explain_obstacle(obstacle: Obstacle) -> &'static str {
              server of your own have the method that answers calls"
         }
         Obstacle::UnsupportedGateway => {
-            "the gateway takes no calls; upgrade it, or let its deliver_url answer them"
+            "the gateway takes no calls; let its deliver_url answer them"
         }
         Obstacle::Busy => "it has too many open calls or unwritten messages; try again",
         Obstacle::Stalled => "the call could not be written before its timeout",

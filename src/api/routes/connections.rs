@@ -11,7 +11,7 @@ use switchboard_directory::Role;
 use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
 use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::{ConnectionBody, ConnectionList, ErrorCode};
+use switchboard_wire::http::{ConnectionBody, ConnectionList, ErrorCode};
 
 use super::cursor::Cursor;
 use super::topics;
@@ -108,12 +108,10 @@ async fn list(
         return api.pass_on(&uri, &fresh).await;
     };
 
-    let list = ConnectionList {
-        connections: page.value.found.iter().map(body_with_user).collect(),
-        next_cursor: page.value.next.map(|next| next.to_string()),
-        unknown: Vec::new(),
-        revision: page.revision,
-    };
+    let mut list = ConnectionList::default();
+    list.connections = page.value.found.iter().map(body_with_user).collect();
+    list.next_cursor = page.value.next.map(|next| next.to_string());
+    list.revision = page.revision;
     Ok(page.headers.json(StatusCode::OK, &list))
 }
 
@@ -140,29 +138,28 @@ async fn of_topic(
     }
 
     let next_cursor = page.next.map(|next| Cursor(next).to_string());
-    let list = ConnectionList {
-        connections,
-        next_cursor,
-        unknown: page.unknown,
-        revision: read.revision,
-    };
+    let mut list = ConnectionList::default();
+    list.connections = connections;
+    list.next_cursor = next_cursor;
+    list.unknown = page.unknown;
+    list.revision = read.revision;
     Ok(read.headers.json(StatusCode::OK, &list))
 }
 
 fn body_with_user(found: &LocatedConnection) -> ConnectionBody {
     let connection = &found.connection;
-    ConnectionBody {
-        id: found.id.to_string(),
-        user: Some(scope::bare(&connection.user).to_owned()),
-        gateway: found.session.gateway.to_string(),
-        epoch: found.id.epoch,
-        granted: connection.granted,
-        device: Some(connection.device.to_string()).filter(|device| !device.is_empty()),
-        connected_at: clock::rfc3339(connection.connected_at_ms),
-        remote: connection.remote.as_deref().map(str::to_owned),
-        meta: meta(connection.meta.as_deref()),
-        meta_version: connection.meta_version,
-    }
+    let mut body = ConnectionBody::default();
+    body.id = found.id.to_string();
+    body.user = Some(scope::bare(&connection.user).to_owned());
+    body.gateway = found.session.gateway.to_string();
+    body.epoch = found.id.epoch;
+    body.granted = connection.granted;
+    body.device = Some(connection.device.to_string()).filter(|device| !device.is_empty());
+    body.connected_at = clock::rfc3339(connection.connected_at_ms);
+    body.remote = connection.remote.as_deref().map(str::to_owned);
+    body.meta = meta(connection.meta.as_deref());
+    body.meta_version = connection.meta_version;
+    body
 }
 
 fn meta(text: Option<&str>) -> Box<RawValue> {

@@ -20,8 +20,8 @@ use switchboard_directory::{
     Batch, BatchDone, ConnectionId, Disconnect, Op, OpOutcome, OpRefused, Release, Revision, Whom,
 };
 use switchboard_push::view::{LINEARIZE_MAX, View};
-use switchboard_wire::bodies::{Applied, DisconnectAnswer, DisconnectBody, ErrorCode, MetaAnswer};
 use switchboard_wire::detached::ExplicitEnd;
+use switchboard_wire::http::{Applied, DisconnectAnswer, DisconnectBody, ErrorCode, MetaAnswer};
 use switchboard_wire::peer::{Answer, Who};
 use switchboard_wire::request::DirectoryRequest;
 
@@ -106,11 +106,10 @@ async fn disconnect(
     let disconnected = asked.len() as u64;
     let pending = until_closed(api.backend.view(), asked, revision, wait).await;
 
-    let answer = DisconnectAnswer {
-        disconnected,
-        pending,
-        revision,
-    };
+    let mut answer = DisconnectAnswer::default();
+    answer.disconnected = disconnected;
+    answer.pending = pending;
+    answer.revision = revision;
     Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
 }
 
@@ -297,10 +296,9 @@ async fn set_meta(
     let BatchDone { revision, ops } = done;
     match ops.first() {
         Some(OpOutcome::MetaSet { version }) => {
-            let answer = MetaAnswer {
-                meta_version: *version,
-                revision,
-            };
+            let mut answer = MetaAnswer::default();
+            answer.meta_version = *version;
+            answer.revision = revision;
             Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
         }
         Some(OpOutcome::Refused(OpRefused::NotFound)) => {

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use switchboard_directory::limits::DEFAULT_APP;
 use switchboard_directory::{ConnectionId, Role};
-use switchboard_wire::bodies::{APP_HEADER, ErrorCode, LastEnd};
+use switchboard_wire::http::{APP_HEADER, ErrorCode, LastEnd};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
 use super::{

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use switchboard_directory::Role;
 use switchboard_directory::limits::{DRAIN_TARGETS_MAX, is_name};
 use switchboard_directory::{Drain, DrainPlan, DrainRefused, Revision};
-use switchboard_wire::bodies::{Applied, DrainAnswer, DrainBody, ErrorCode};
+use switchboard_wire::http::{Applied, DrainAnswer, DrainBody, ErrorCode};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 

@@ -11,7 +11,7 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
 use switchboard_directory::{Apps, Directory, Epoch, Session};
 use switchboard_push::view::{AtRevision, ConnectionCounts, Drains, SessionLoad, View};
-use switchboard_wire::bodies::{ErrorCode, Gateway, Gateways, ReconnectBackoff, Stats};
+use switchboard_wire::http::{ErrorCode, Gateway, Gateways, ReconnectBackoff, Stats};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
@@ -145,7 +145,7 @@ async fn stats(
 
     // Checked after the read, which may have brought the first app.
     if is_of_app && (caller.tenant.app().is_some() || !api.backend.apps().is_empty()) {
-        let Some(state) = api.backend.state() else {
+        let Ok(state) = api.node().map(crate::NodeRole::state) else {
             return api.pass_on(&uri, &fresh).await;
         };
         let stats = stats_of(&*api.backend, &state, caller.tenant.app()).await;
@@ -220,13 +220,11 @@ fn sessions_of(state: &Directory, app: Option<&str>) -> AtRevision<Vec<SessionLo
 
 /// Number of topics according to a directory node; `None` if none answers in time.
 async fn topics(api: &Api) -> Option<u64> {
-    if let Some(state) = api.backend.state() {
+    if let Ok(state) = api.node().map(crate::NodeRole::state) {
         return Some(state.topic_count());
     }
 
-    let asked = api
-        .backend
-        .pass_on("/v1/stats?consistency=cached&all_apps=true");
+    let asked = api.forward("/v1/stats?consistency=cached&all_apps=true");
     let answer = Deadline::after(TOPICS_WITHIN)
         .limit(asked)
         .await

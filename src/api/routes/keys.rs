@@ -10,12 +10,10 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use switchboard_directory::limits::{KEY_PATTERNS_MAX, USER_BYTES_MAX, is_user};
-use switchboard_directory::{ApiKey, FORMAT_5, KeyHash, Role, scope};
+use switchboard_directory::{ApiKey, KeyHash, Role, scope};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::{clock, random};
-use switchboard_wire::bodies::{
-    Applied, ErrorCode, InApp, KeyBody, KeyCreated, KeyDetails, KeyList,
-};
+use switchboard_wire::http::{Applied, ErrorCode, InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused};
 use switchboard_wire::request::DirectoryRequest;
 
@@ -45,9 +43,7 @@ pub(crate) const ROUTES: &[Route] = &[
             .named("listKeys", "List keys")
     },
     Route {
-        rule: Rule::of_all_apps(Role::Admin)
-            .audited("key.create")
-            .writing(FORMAT_5),
+        rule: Rule::of_all_apps(Role::Admin).audited("key.create"),
         description: "The response has the text of the key, which no other response shows.",
         body: Some(Content::of::<InApp<KeyBody>>(
             r#"{"name":"chat","roles":["push","read"],"ttl":"90d"}"#,

@@ -7,9 +7,9 @@ use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
 use switchboard_directory::Role;
-use switchboard_directory::{FORMAT_4, Revision, Revocation, scope};
+use switchboard_directory::{Revision, Revocation, scope};
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::{Applied, LogoutAnswer, LogoutBody};
+use switchboard_wire::http::{Applied, LogoutAnswer, LogoutBody};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
@@ -25,9 +25,7 @@ use crate::{Api, Error};
 const KEPT_MS: u64 = 400 * 24 * 60 * 60 * 1000;
 
 pub(crate) const ROUTES: &[Route] = &[Route {
-    rule: Rule::of_app(Role::Control, Reach::User)
-        .audited("user.logout")
-        .writing(FORMAT_4),
+    rule: Rule::of_app(Role::Control, Reach::User).audited("user.logout"),
     parameters: &[parameter::USER],
     body: Some(Content::of::<LogoutBody>(r#"{"issued_before":"2030-01-31T12:00:00Z"}"#).optional()),
     answers: &[Success::json::<LogoutAnswer>(

@@ -9,9 +9,9 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::{MEMBER_GRACE_MS_DEFAULT, PRESENCE_GRACE_MS_MAX};
-use switchboard_directory::{FORMAT_12, MemberRule, Role, scope};
+use switchboard_directory::{MemberRule, Role, scope};
 use switchboard_push::view::{AtRevision, View};
-use switchboard_wire::bodies::{MemberRuleBody, MemberRuleInfo, MemberRuleList};
+use switchboard_wire::http::{MemberRuleBody, MemberRuleInfo, MemberRuleList};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
@@ -45,9 +45,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .named("listMemberRules", "List member rules")
     },
     Route {
-        rule: Rule::of_app(Role::Admin, Reach::All)
-            .audited("member_rule.set")
-            .writing(FORMAT_12),
+        rule: Rule::of_app(Role::Admin, Reach::All).audited("member_rule.set"),
         parameters: &[parameter::RULE],
         description: "Waits up to 3 s until all gateways and servers have reported their members.",
         body: Some(Content::of::<MemberRuleBody>(r#"{"topics":["room:*"]}"#)),
@@ -148,9 +146,9 @@ fn rule(name: Arc<str>, body: &MemberRuleBody) -> Result<MemberRule, Error> {
 }
 
 fn info(rule: &MemberRule) -> MemberRuleInfo {
-    MemberRuleInfo {
-        name: scope::bare(&rule.name).to_owned(),
-        topics: rule.topics.iter().map(ToString::to_string).collect(),
-        grace_ms: rule.grace_ms,
-    }
+    let mut info = MemberRuleInfo::default();
+    info.name = scope::bare(&rule.name).to_owned();
+    info.topics = rule.topics.iter().map(ToString::to_string).collect();
+    info.grace_ms = rule.grace_ms;
+    info
 }

@@ -7,7 +7,7 @@ use axum::response::Response;
 use switchboard_directory::Revision;
 use switchboard_directory::Role;
 use switchboard_directory::limits::TEXT_BYTES_MAX;
-use switchboard_wire::bodies::{
+use switchboard_wire::http::{
     AddMemberBody, Applied, LeaderAnswer, MemberAnswer, MemberRemoved, MemberRole,
     TransferLeaderBody,
 };

@@ -16,7 +16,7 @@ use switchboard_push::storage::backup::{
 };
 use switchboard_runtime::net::http::ListenerInfo;
 use switchboard_runtime::threads;
-use switchboard_wire::bodies::{Applied, ErrorCode, MessagesRestored};
+use switchboard_wire::http::{Applied, ErrorCode, MessagesRestored};
 use switchboard_wire::store_backup::{Export, ExportCursor, Import, ImportCounts};
 use switchboard_wire::stored::StoreError;
 

@@ -9,10 +9,10 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use switchboard_directory::limits::{RETAINED_AGE_S, RETAINED_BYTES, RETAINED_COUNT};
 use switchboard_directory::{
-    FORMAT_9, MessageRule, MessageRules, Retention, Revision, Role, StoreChoice, scope,
+    MessageRule, MessageRules, Retention, Revision, Role, StoreChoice, scope,
 };
 use switchboard_push::view::{AtRevision, View};
-use switchboard_wire::bodies::{
+use switchboard_wire::http::{
     MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreDetails, MessageStoreReport,
     StoreEngine,
 };
@@ -42,9 +42,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .named("listMessageRules", "List message rules")
     },
     Route {
-        rule: Rule::of_app(Role::Admin, Reach::All)
-            .audited("rule.set")
-            .writing(FORMAT_9),
+        rule: Rule::of_app(Role::Admin, Reach::All).audited("rule.set"),
         parameters: &[parameter::RULE],
         description: "Replaces the whole rule with this name. The most specific pattern of all rules decides the limits \
                       of a stream.",

@@ -12,7 +12,7 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::limits::DEFAULT_APP;
 use switchboard_directory::{AppRules, MessageRules, Role, StreamKind, StreamName, scope};
 use switchboard_push::view::LINEARIZE_MAX;
-use switchboard_wire::bodies::{AppStreams, StreamDetails, StreamList};
+use switchboard_wire::http::{AppStreams, StreamDetails, StreamList};
 use switchboard_wire::survey::{AppSize, StreamSize, Survey, SurveyQuery};
 
 use crate::extract::request::Query;

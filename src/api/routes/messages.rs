@@ -10,7 +10,7 @@ use serde_json::json;
 use switchboard_directory::limits::{RETAINED_AGE_S, RETAINED_BYTES, RETAINED_COUNT};
 use switchboard_directory::{Retention, Role, Stream, StreamKind, StreamName, scope};
 use switchboard_push::storage::message::stream_of;
-use switchboard_wire::bodies::{ErrorCode, MessagePage, MessagesDeleted};
+use switchboard_wire::http::{ErrorCode, MessagePage, MessagesDeleted};
 
 use crate::extract::caller::Caller;
 use crate::extract::request::{Query, Segment};

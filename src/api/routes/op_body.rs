@@ -5,15 +5,6 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use switchboard_directory::{Reason, Revision, Serial};
 
-/// Body of `POST /v1/sessions/{s}/batch`.
-#[derive(Debug, Deserialize, JsonSchema)]
-pub(crate) struct BatchBody {
-    /// Number of the batch, from 1 without gaps. Makes a retry safe.
-    pub(super) seq: Option<u64>,
-    /// Operations, in order.
-    pub(super) ops: Vec<OpBody>,
-}
-
 /// Operation of a batch.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct OpBody {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use switchboard_directory::ConnectionId;
 use switchboard_push::view::View;
-use switchboard_wire::bodies::OpAnswer;
+use switchboard_wire::http::OpAnswer;
 
 /// Longest wait until the view shows the session of an owner. Without it, the answer lacks the URL.
 pub(super) const REACH_WITHIN: Duration = Duration::from_millis(500);

@@ -8,8 +8,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
-use switchboard_wire::bodies::Info;
-use switchboard_wire::bodies::{Cluster, ErrorCode};
+use switchboard_wire::http::Info;
+use switchboard_wire::http::{Cluster, ErrorCode};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
@@ -109,7 +109,7 @@ async fn readyz(State(api): State<Api>) -> Result<Response, Error> {
 
     let ready = Ready {
         ready: true,
-        warning: api.backend.warning(),
+        warning: api.node().ok().and_then(crate::NodeRole::warning),
     };
     Ok(answer::json(StatusCode::OK, &ready))
 }
@@ -140,7 +140,7 @@ async fn cluster(State(api): State<Api>, query: Query, uri: Uri) -> Result<Respo
     Ok(RevisionHeaders::revision(report.applied).json(StatusCode::OK, &report))
 }
 
-/// Members that are known to load their state. A node of an earlier release knows none.
+/// Members that are known to load their state.
 async fn loading_members(api: &Api) -> Vec<u64> {
     let asked = api.backend.ask(DirectoryRequest::Loading);
     match Deadline::after(api.limits.read_timeout).limit(asked).await {

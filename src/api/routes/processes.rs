@@ -7,9 +7,8 @@ use axum::response::Response;
 use futures_util::future::{join, join_all};
 use switchboard_directory::Role;
 use switchboard_push::view::SessionLoad;
-use switchboard_wire::bodies::{Info, Member};
+use switchboard_wire::http::{Info, Member};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
-use switchboard_wire::versions::PROCESS_REPORTS;
 
 use super::{process, reports};
 use crate::diagnosis::{OWN_REPORT, Process, ProcessList, ProcessRole};
@@ -74,7 +73,7 @@ async fn of_nodes(api: &Api, own: &Process) -> Vec<Process> {
     join_all(others.map(|member| of_node(api, member))).await
 }
 
-/// A node of an earlier release, or one that loads its state, tells only its version.
+/// A node that loads its state tells only its version.
 async fn of_node(api: &Api, member: &Member) -> Process {
     let (list, info) = join(
         reports::of_node::<ProcessList>(api, member, OWN_REPORT),
@@ -114,25 +113,12 @@ async fn of_gateway(api: &Api, live: &SessionLoad) -> Process {
     let (version, report) = if let Some(GatewayAnswer::Report { version, report }) = asked.await {
         (Some(version), Some(*report))
     } else {
-        let release = api.backend.protocol_of(session).and_then(earlier_release);
-        (release.map(str::to_owned), None)
+        (None, None)
     };
     Process {
         role: ProcessRole::Gateway,
         id: session.gateway.to_string(),
         version,
         report,
-    }
-}
-
-/// Release of a gateway that does not report, by the newest protocol that it speaks.
-fn earlier_release(protocol: u8) -> Option<&'static str> {
-    match protocol {
-        PROCESS_REPORTS.. => None,
-        15 => Some("0.5.0"),
-        14 => Some("0.4.0"),
-        8..=13 => Some("0.3.0"),
-        4..=7 => Some("0.2.0"),
-        _ => Some("0.1.0"),
     }
 }

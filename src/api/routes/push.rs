@@ -16,8 +16,8 @@ use axum::response::Response;
 use switchboard_directory::{Epoch, Role};
 use switchboard_push::view::View;
 use switchboard_push::{PushRequest, PushResult, Target};
-use switchboard_wire::bodies::PushAnswer;
-use switchboard_wire::delivery::Batch;
+use switchboard_wire::delivery::SmallList;
+use switchboard_wire::http::PushAnswer;
 use tokio::time::Instant;
 
 use crate::extract::caller::Caller;
@@ -212,9 +212,9 @@ pub(crate) async fn send(
     api: &Api,
     route: &'static str,
     requests: &[PushRequest],
-) -> Batch<PushResult> {
+) -> SmallList<PushResult> {
     if requests.is_empty() {
-        return Batch::new();
+        return SmallList::new();
     }
 
     let began = Instant::now();

@@ -10,7 +10,7 @@ use axum::response::Response;
 use futures_util::future::{join, join_all};
 use switchboard_directory::{Epoch, Role, Session};
 use switchboard_push::view::SessionLoad;
-use switchboard_wire::bodies::{FailingGateway, PushResults, PushStats};
+use switchboard_wire::http::{FailingGateway, PushResults, PushStats};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
 use super::{reports, shared_urls};

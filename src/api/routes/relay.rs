@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use switchboard_runtime::net::http::{ClientError, ResponseStream};
-use switchboard_wire::bodies::ErrorCode;
+use switchboard_wire::http::ErrorCode;
 
 use super::process;
 use crate::extract::request::Query;

@@ -4,7 +4,7 @@ use axum::http::{HeaderMap, Method};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
-use switchboard_wire::bodies::Member;
+use switchboard_wire::http::Member;
 
 use super::process;
 use crate::Api;

@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use schemars::JsonSchema;
 use serde::Serialize;
-use switchboard_wire::bodies::{InApp, KeyDetails};
+use switchboard_wire::http::{InApp, KeyDetails};
 
 use super::keys;
 use crate::middleware::access::credentials;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use switchboard_directory::{AppMemberRules, MemberRules};
-use switchboard_wire::bodies::SessionMemberRules;
+use switchboard_wire::http::SessionMemberRules;
 
 /// Part of the member rules that an answer shows.
 #[derive(Debug, Clone, Copy)]

@@ -8,7 +8,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use switchboard_directory::pattern::{Pattern, escape};
 use switchboard_directory::{Directory, MemberRule, MemberRules, Role, scope};
-use switchboard_wire::bodies::{ErrorCode, RuleTopics};
+use switchboard_wire::http::{ErrorCode, RuleTopics};
 
 use super::cursor::NameCursor;
 use super::topics::PAGE;
@@ -51,13 +51,13 @@ async fn get(
     fresh.freshen(api.backend.view()).await?;
     if !api.holds_state() {
         find(&api.backend.member_rules(), &name, &caller)?;
-        return pass_on(&api, &uri, &fresh).await;
+        return api.pass_on(&uri, &fresh).await;
     }
 
     let directory = api.state();
     let rule = find(directory.member_rules(), &name, &caller)?;
     let mut body = page(&directory, &rule, cursor.as_ref(), limit);
-    body.complete &= !api.backend.awaits_processes();
+    body.complete &= !api.node()?.awaits_processes();
     Ok(RevisionHeaders::revision(body.revision).json(StatusCode::OK, &body))
 }
 
@@ -83,16 +83,6 @@ fn searched(text: &str) -> Pattern {
         return pattern;
     }
     Pattern::new(&format!("{}*", escape(pattern.prefix())))
-}
-
-/// Forwards the request for a rule that exists.
-async fn pass_on(api: &Api, uri: &Uri, fresh: &Freshness) -> Result<Response, Error> {
-    let answer = api.pass_on(uri, fresh).await?;
-    if answer.status() == StatusCode::NOT_FOUND {
-        let why = "a directory node does not know this list; upgrade all nodes to 0.6.0";
-        return Err(Error::new(ErrorCode::Unavailable, why));
-    }
-    Ok(answer)
 }
 
 fn page(

@@ -1,4 +1,4 @@
-//! Bodies that open the session of a custom gateway.
+//! Body of `sync`, and the request for a session.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +13,11 @@ use switchboard_wire::session_stream::default_lease_ms;
 use super::op_body::OpBody;
 use crate::Error;
 
-/// Request for a session, from either body or from a session stream.
+/// Request for a session, from `sync` or from a session stream.
 #[derive(Clone)]
 pub(crate) struct Opening {
     pub(crate) gateway: String,
-    pub(crate) nonce: Option<String>,
+    pub(crate) nonce: String,
     pub(crate) url: Option<String>,
     /// With the options of deliveries in its credentials.
     pub(crate) deliver_url: Option<String>,
@@ -25,89 +25,57 @@ pub(crate) struct Opening {
     pub(crate) attempt: u64,
 }
 
-/// Defines a body with its own fields, and those of a new session.
-macro_rules! body {
-    ($(#[$about:meta])* $name:ident { $($own:tt)* }) => {
-        $(#[$about])*
-        #[derive(Debug, Deserialize, JsonSchema)]
-        pub(crate) struct $name {
-            /// Name of the gateway.
-            pub(super) gateway: String,
-            $($own)*
-            /// WebSocket URL for clients. This and the fields below apply to a new session.
-            url: Option<String>,
-            /// URL that takes pushes by HTTP.
-            deliver_url: Option<String>,
-            /// Secret with which the requests to `deliver_url` are signed, like those of a webhook.
-            deliver_secret: Option<String>,
-            /// Whether `deliver_url` takes several pushes in one request.
-            #[serde(default)]
-            deliver_batches: bool,
-            /// Length of the lease, in ms.
-            #[serde(default = "default_lease_ms")]
-            lease_ms: u32,
-        }
-
-        impl $name {
-            /// Request for a session, with this identity of the process.
-            pub(super) fn opening(
-                &self,
-                nonce: Option<String>,
-                attempt: u64,
-            ) -> Result<Opening, Error> {
-                let deliver_url = with_options(
-                    self.deliver_url.as_deref(),
-                    self.deliver_secret.as_deref(),
-                    self.deliver_batches,
-                )?;
-                Ok(Opening {
-                    gateway: self.gateway.clone(),
-                    nonce,
-                    url: self.url.clone(),
-                    deliver_url,
-                    lease_ms: self.lease_ms,
-                    attempt,
-                })
-            }
-        }
-    };
+/// Body of `POST /v1/sessions:sync`.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(crate) struct SyncBody {
+    /// Name of the gateway.
+    pub(super) gateway: String,
+    /// Random identity of the process.
+    pub(super) nonce: String,
+    /// Session in the latest answer; left out before the first one.
+    pub(super) session: Option<String>,
+    /// Operations on connections of this session, in order.
+    #[serde(default)]
+    pub(super) ops: Vec<OpBody>,
+    /// Number of the operations as a batch of the session, from 1 without gaps.
+    pub(super) seq: Option<u64>,
+    /// Serials of connections that wait for a grant.
+    #[serde(default)]
+    pub(super) pending: Vec<Serial>,
+    /// Whether the answer has to name the patterns of the member rules.
+    #[serde(default)]
+    pub(super) member_rules: bool,
+    /// WebSocket URL for clients. This and the fields below apply to a new session.
+    url: Option<String>,
+    /// URL that takes pushes by HTTP.
+    deliver_url: Option<String>,
+    /// Secret with which the requests to `deliver_url` are signed, like those of a webhook.
+    deliver_secret: Option<String>,
+    /// Whether `deliver_url` takes several pushes in one request.
+    #[serde(default)]
+    deliver_batches: bool,
+    /// Length of the lease, in ms.
+    #[serde(default = "default_lease_ms")]
+    lease_ms: u32,
 }
 
-body! {
-    /// Body of `POST /v1/sessions`.
-    OpenSessionBody {
-        /// Random identity of the process. With it, a repeated request gets the first answer again.
-        pub(super) nonce: Option<String>,
-        /// Number of this session among those that the process (nonce) has requested, from 1. A
-        /// higher number replaces the former session.
-        #[serde(default = "first_attempt")]
-        pub(super) attempt: u64,
+impl SyncBody {
+    /// Request for the first session of the process.
+    pub(super) fn opening(&self) -> Result<Opening, Error> {
+        let deliver_url = with_options(
+            self.deliver_url.as_deref(),
+            self.deliver_secret.as_deref(),
+            self.deliver_batches,
+        )?;
+        Ok(Opening {
+            gateway: self.gateway.clone(),
+            nonce: self.nonce.clone(),
+            url: self.url.clone(),
+            deliver_url,
+            lease_ms: self.lease_ms,
+            attempt: 1,
+        })
     }
-}
-
-body! {
-    /// Body of `POST /v1/sessions:sync`.
-    SyncBody {
-        /// Random identity of the process.
-        pub(super) nonce: String,
-        /// Session in the latest answer; left out before the first one.
-        pub(super) session: Option<String>,
-        /// Operations on connections of this session, in order.
-        #[serde(default)]
-        pub(super) ops: Vec<OpBody>,
-        /// Number of the operations as a batch of the session, from 1 without gaps.
-        pub(super) seq: Option<u64>,
-        /// Serials of connections that wait for a grant.
-        #[serde(default)]
-        pub(super) pending: Vec<Serial>,
-        /// Whether the answer has to name the patterns of the member rules.
-        #[serde(default)]
-        pub(super) member_rules: bool,
-    }
-}
-
-fn first_attempt() -> u64 {
-    1
 }
 
 /// URL whose credentials have the options, so that the directory hides and encrypts them.

@@ -1,4 +1,5 @@
-//! Routes for sessions of custom gateways.
+//! Sessions of custom gateways and servers: the steps of `sync` and of session streams, and the
+//! route that ends a session.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,109 +12,40 @@ use switchboard_directory::Role;
 use switchboard_directory::limits::TEXT_BYTES_MAX;
 use switchboard_directory::scope::Membership;
 use switchboard_directory::{
-    Batch, BatchRefused, Epoch, GatewayAddresses, Op, OpenSession, Reason, Revision,
+    Batch, BatchRefused, Epoch, GatewayAddresses, Op, OpenSession, Reason, Revision, Session,
 };
 use switchboard_peer::lease;
-use switchboard_push::view::View;
+use switchboard_push::view::{LINEARIZE_MAX, View};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::check_reachable_url;
-use switchboard_runtime::random;
-use switchboard_wire::bodies::{
-    Applied, BatchAnswer, EndSessionBody, ErrorCode, ReleaseRequest, RenewAnswer, RenewBody,
-    SessionBody,
-};
+use switchboard_wire::http::{Applied, EndSessionBody, ErrorCode, ReleaseRequest};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
-use super::batch::OpSubject;
-use super::op_body::{BatchBody, OpBody};
+use super::batch::{AppliedBatch, OpSubject};
+use super::op_body::OpBody;
 use super::session_bodies::Opening;
-use super::{batch, owner_urls, session_bodies, shared_urls, webhooks};
-use crate::answer::{self, RevisionHeaders};
+use super::{batch, webhooks};
 use crate::extract::request::{self, Segment};
 use crate::extract::tenant::Tenant;
 use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::Rule;
 use crate::{Api, Error};
 
-pub(crate) const ROUTES: &[Route] = &[
-    Route {
-        rule: Rule::of_cluster(Role::Gateway),
-        body: Some(Content::of::<session_bodies::OpenSessionBody>(
-            r#"{"gateway":"gw-9","nonce":"4f1c","url":"ws://10.0.0.9:8000/ws"}"#,
-        )),
-        answers: &[Success::json::<SessionBody>(201, "The new session.")],
-        failures: &[failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/sessions", |request, api| {
-            open.call(request, api)
-        })
-        .named("openSession", "Open a session")
-    },
-    Route {
-        rule: Rule::of_cluster(Role::Gateway),
-        parameters: &[parameter::SESSION],
-        body: Some(Content::of::<EndSessionBody>(r#"{"fenced":true}"#).optional()),
-        answers: &[Success::empty(
-            204,
-            "The session and its connections are removed.",
-        )],
-        failures: &[failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/sessions/{session}", |request, api| {
-            end.call(request, api)
-        })
-        .named("endSession", "End a session")
-    },
-    Route {
-        rule: Rule::of_cluster(Role::Gateway),
-        parameters: &[parameter::SESSION],
-        body: Some(Content::of::<RenewBody>(r#"{"handled_revision":905}"#).optional()),
-        answers: &[Success::json::<RenewAnswer>(200, "The lease is renewed.")],
-        failures: &[failure::CONFLICT, failure::GONE, failure::TIMEOUT],
-        ..Route::new("PUT", "/v1/sessions/{session}/renew", |request, api| {
-            renew.call(request, api)
-        })
-        .named("renewSession", "Renew the lease of a session")
-    },
-    Route {
-        rule: Rule::of_cluster(Role::Gateway),
-        parameters: &[parameter::SESSION],
-        body: Some(Content::of::<BatchBody>(
-            r#"{"seq":1,"ops":[{"op":"register","serial":7,"user":"alice"}]}"#,
-        )),
-        answers: &[Success::json::<BatchAnswer>(
-            200,
-            "Result or error of each operation.",
-        )],
-        failures: &[failure::CONFLICT, failure::FENCED, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/sessions/{session}/batch", |request, api| {
-            batch.call(request, api)
-        })
-        .named("changeConnections", "Change connections of a session")
-    },
-];
-
-/// `POST /v1/sessions`
-async fn open(State(api): State<Api>, request: Request) -> Result<Response, Error> {
-    let body: session_bodies::OpenSessionBody =
-        request::json(request, api.limits.body_bytes_max, &api.limits).await?;
-    let opening = body.opening(body.nonce.clone(), body.attempt)?;
-
-    let OpenedSession { epoch, lease_ms } = open_new(&api, opening).await?;
-    let answer = SessionBody {
-        session: format!("s-{epoch}"),
-        epoch,
-        lease_ms,
-        serve_ms: serve_ms(lease_ms),
-        renew_every_ms: renew_every_ms(lease_ms),
-        warning: shared_urls::warning(api.backend.view(), epoch).await,
-    };
-    Ok(RevisionHeaders::revision(epoch).json(StatusCode::CREATED, &answer))
-}
-
-struct OpenedSession {
-    epoch: Epoch,
-    lease_ms: u64,
-}
+pub(crate) const ROUTES: &[Route] = &[Route {
+    rule: Rule::of_cluster(Role::Gateway),
+    parameters: &[parameter::SESSION],
+    body: Some(Content::of::<EndSessionBody>(r#"{"nonce":"4f1c","fenced":true}"#).optional()),
+    answers: &[Success::empty(
+        204,
+        "The session and its connections are removed.",
+    )],
+    failures: &[failure::TIMEOUT],
+    ..Route::new("DELETE", "/v1/sessions/{session}", |request, api| {
+        end.call(request, api)
+    })
+    .named("endSession", "End a session")
+}];
 
 /// Reason why a request has opened no session.
 pub(crate) enum OpenError {
@@ -138,17 +70,14 @@ impl From<OpenError> for Error {
     }
 }
 
-async fn open_new(api: &Api, body: Opening) -> Result<OpenedSession, OpenError> {
+async fn open_new(api: &Api, body: Opening) -> Result<Epoch, OpenError> {
     if let Some(url) = &body.deliver_url {
         webhooks::check_destination(api, "deliver_url", url).await?;
     }
 
     let request = DirectoryRequest::OpenSession(open_session(body)?);
     match api.ask(request).await? {
-        Answer::Opened { epoch, lease_ms } => Ok(OpenedSession {
-            epoch,
-            lease_ms: lease_ms.into(),
-        }),
+        Answer::Opened { epoch, .. } => Ok(epoch),
         Answer::Taken { epoch } => {
             let why =
                 format!("another process holds a live session under this gateway id (s-{epoch})");
@@ -171,7 +100,7 @@ pub(crate) async fn open_after(
     open: Opening,
     higher_attempt: u64,
 ) -> Result<Epoch, OpenError> {
-    let epoch = open_new(api, open.clone()).await?.epoch;
+    let epoch = open_new(api, open.clone()).await?;
     if former != Some(epoch) {
         return Ok(epoch);
     }
@@ -180,25 +109,12 @@ pub(crate) async fn open_after(
         attempt: higher_attempt,
         ..open
     };
-    Ok(open_new(api, again).await?.epoch)
-}
-
-/// Time that the gateway may serve, which ends well before the lease at the leader.
-fn serve_ms(lease_ms: u64) -> u64 {
-    clock::millis(lease::serve(Duration::from_millis(lease_ms)))
-}
-
-/// Interval between the renewals of a lease.
-pub(crate) fn renew_every_ms(lease_ms: u64) -> u64 {
-    clock::millis(lease::renew_every(Duration::from_millis(lease_ms)))
+    open_new(api, again).await
 }
 
 fn open_session(body: Opening) -> Result<OpenSession, Error> {
     let gateway = request::name("gateway", &body.gateway)?;
-    let nonce = body
-        .nonce
-        .map(|nonce| request::name("nonce", &nonce))
-        .transpose()?;
+    let nonce = request::name("nonce", &body.nonce)?;
 
     if !lease::LEASES.contains(&Duration::from_millis(body.lease_ms.into())) {
         let shortest = clock::millis(*lease::LEASES.start());
@@ -209,9 +125,6 @@ fn open_session(body: Opening) -> Result<OpenSession, Error> {
             shortest,
             longest,
         ));
-    }
-    if body.attempt == 0 {
-        return Err(Error::bad_request("attempt: 0; the first one is 1"));
     }
 
     let addresses = GatewayAddresses {
@@ -225,7 +138,7 @@ fn open_session(body: Opening) -> Result<OpenSession, Error> {
     };
     Ok(OpenSession {
         gateway,
-        nonce: nonce.unwrap_or_else(|| random::nonce().into()),
+        nonce,
         attempt: body.attempt,
         lease_ms: body.lease_ms,
         addresses,
@@ -252,57 +165,43 @@ pub(crate) fn client_url(url: Option<&str>) -> Result<Option<Arc<str>>, Error> {
     text("url", url.to_owned()).map(Some)
 }
 
-/// `PUT /v1/sessions/{s}/renew`
-async fn renew(
-    State(api): State<Api>,
-    session: Segment,
-    request: Request,
-) -> Result<Response, Error> {
-    let RenewBody { handled_revision } = request::json_or_default(request, &api.limits).await?;
-    let gone = || {
-        Error::new(
-            ErrorCode::Gone,
-            "the session is over: stop serving and open a new one",
-        )
-    };
+/// Finds a live session. A view that can't tell is an error: a cluster that has started without its
+/// data gives the ids of the earlier one out again, so an id alone proves nothing.
+pub(super) async fn find(view: &dyn View, epoch: Epoch) -> Result<Option<Arc<Session>>, Error> {
+    if view.revision() < epoch {
+        let refreshed = view.refresh(LINEARIZE_MAX).await;
+        refreshed.map_err(|error| Error::from(error).applied(Applied::No))?;
+    }
+    Ok(view.session(epoch).value)
+}
 
-    let epoch = session.session().ok_or_else(gone)?;
-    let answer = renew_lease(&api, epoch, handled_revision)
-        .await?
-        .ok_or_else(gone)?;
-    Ok(answer::json(StatusCode::OK, &answer))
+/// Renewed lease, with the duties of its gateway.
+pub(super) struct Renewal {
+    pub(super) lease: Duration,
+    pub(super) requests: Vec<ReleaseRequest>,
+    pub(super) is_draining: bool,
+    pub(super) revision: Revision,
 }
 
 /// Renews the lease of a session; `None` if the session is over.
-pub(crate) async fn renew_lease(
-    api: &Api,
-    epoch: Epoch,
-    handled: Revision,
-) -> Result<Option<RenewAnswer>, Error> {
-    match api.ask(DirectoryRequest::Renew { epoch, handled }).await? {
+pub(super) async fn renew_lease(api: &Api, epoch: Epoch) -> Result<Option<Renewal>, Error> {
+    // A gateway confirms a release request with an `unregister`.
+    match api
+        .ask(DirectoryRequest::Renew { epoch, handled: 0 })
+        .await?
+    {
         Answer::Renewed {
             lease_ms,
             release,
             revision,
         } => {
-            let lease_ms = lease_ms.into();
-            let requests: Vec<_> = release
+            let requests = release
                 .iter()
-                .map(|(id, release)| ReleaseRequest::new(*id, release))
-                .collect();
-            let release = requests
-                .iter()
-                .map(|request| request.connection.clone())
-                .collect();
-
-            let serve_ms = serve_ms(lease_ms);
-            let draining = is_drained(api.backend.view(), epoch);
-            Ok(Some(RenewAnswer {
-                lease_ms,
-                serve_ms,
-                release,
-                requests,
-                draining,
+                .map(|(id, release)| ReleaseRequest::new(*id, release));
+            Ok(Some(Renewal {
+                lease: Duration::from_millis(lease_ms.into()),
+                requests: requests.collect(),
+                is_draining: is_drained(api.backend.view(), epoch),
                 revision,
             }))
         }
@@ -317,27 +216,6 @@ fn is_drained(view: &dyn View, epoch: Epoch) -> bool {
     view.session(epoch)
         .value
         .is_some_and(|session| drains.contains_key(&session.gateway))
-}
-
-/// `POST /v1/sessions/{s}/batch`
-async fn batch(
-    State(api): State<Api>,
-    session: Segment,
-    request: Request,
-) -> Result<Response, Error> {
-    let BatchBody { seq, ops } = request::json_of_session(request, &api.limits).await?;
-    let ops = SessionOps::parse(ops, api.limits.batch_ops_max)?;
-    let epoch = session
-        .session()
-        .ok_or_else(|| refused(&BatchRefused::Fenced))?;
-
-    let mut answer = ops
-        .batch(epoch, seq, api.limits.batch_ops_max)?
-        .apply(&api)
-        .await?;
-
-    owner_urls::add(api.backend.view(), &mut answer.results).await;
-    Ok(RevisionHeaders::revision(answer.revision).json(StatusCode::OK, &answer))
 }
 
 /// Operations of a request.
@@ -416,7 +294,7 @@ impl SessionBatch {
     }
 
     /// Applies the batch, and returns the result of each operation.
-    pub(crate) async fn apply(self, api: &Api) -> Result<BatchAnswer, Error> {
+    pub(crate) async fn apply(self, api: &Api) -> Result<AppliedBatch, Error> {
         let Self { subjects, batch } = self;
         let epoch = batch.epoch;
         match api.ask(DirectoryRequest::Batch(batch)).await? {
@@ -428,29 +306,30 @@ impl SessionBatch {
 }
 
 fn refused(why: &BatchRefused) -> Error {
-    let message = why.to_string();
-    let error = match why {
-        BatchRefused::Fenced => Error::new(ErrorCode::Fenced, message),
-        BatchRefused::Gap { expected } => {
-            Error::new(ErrorCode::Conflict, message).with("expected", *expected)
-        }
-        BatchRefused::TooOld { oldest } => {
-            Error::new(ErrorCode::Conflict, message).with("oldest", *oldest)
-        }
+    let code = match why {
+        BatchRefused::Fenced => ErrorCode::Fenced,
+        BatchRefused::Gap { .. } | BatchRefused::TooOld { .. } => ErrorCode::Conflict,
     };
-    error.applied(Applied::No)
+    Error::new(code, why.to_string()).applied(Applied::No)
 }
 
-/// `DELETE /v1/sessions/{s}`: succeeds also if the session does not exist.
+/// `DELETE /v1/sessions/{s}`: succeeds also if the caller has no such session.
 async fn end(
     State(api): State<Api>,
     session: Segment,
     request: Request,
 ) -> Result<Response, Error> {
-    let EndSessionBody { fenced } = request::json_or_default(request, &api.limits).await?;
+    let EndSessionBody { nonce, fenced } = request::json_or_default(request, &api.limits).await?;
     let Some(epoch) = session.session() else {
         return Ok(StatusCode::NO_CONTENT.into_response());
     };
+
+    if let Some(nonce) = nonce {
+        let found = find(api.backend.view(), epoch).await?;
+        if found.is_none_or(|session| *session.nonce != *nonce) {
+            return Ok(StatusCode::NO_CONTENT.into_response());
+        }
+    }
     end_session(&api, epoch, fenced).await
 }
 

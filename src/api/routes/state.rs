@@ -8,9 +8,9 @@ use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use switchboard_directory::Role;
 use switchboard_runtime::net::http::ListenerInfo;
-use switchboard_wire::bodies::ErrorCode;
-use switchboard_wire::bodies::SnapshotTaken;
-use switchboard_wire::bodies::StateHash;
+use switchboard_wire::http::ErrorCode;
+use switchboard_wire::http::SnapshotTaken;
+use switchboard_wire::http::StateHash;
 
 use super::relay::relay;
 use crate::answer::RevisionHeaders;
@@ -79,13 +79,13 @@ async fn hash(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response
     };
 
     fresh.freshen(api.backend.view()).await?;
-    let hash = api.backend.hash(request).await?;
+    let hash = api.node()?.hash(request).await?;
     Ok(RevisionHeaders::revision(hash.revision).json(StatusCode::OK, &hash))
 }
 
 /// `POST /v1/cluster/snapshot`
 async fn snapshot(State(api): State<Api>) -> Result<Response, Error> {
-    let taken = api.backend.snapshot().await?;
+    let taken = api.node()?.snapshot().await?;
     Ok(RevisionHeaders::revision(taken.revision).json(StatusCode::OK, &taken))
 }
 
@@ -110,7 +110,7 @@ async fn backup(
         revision,
         bytes,
         parts,
-    } = api.backend.backup().await?;
+    } = api.node()?.backup().await?;
 
     // `Content-Length` shows the reader that a truncated backup is incomplete.
     let parts = parts.take_until(stop.cancelled_owned());

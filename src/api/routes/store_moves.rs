@@ -9,9 +9,9 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use serde_json::json;
 use switchboard_deadline::Deadline;
-use switchboard_directory::{FORMAT_10, Revision, Role, StoreChoice};
+use switchboard_directory::{Revision, Role, StoreChoice};
 use switchboard_push::storage::store::is_alive;
-use switchboard_wire::bodies::{
+use switchboard_wire::http::{
     Applied, ErrorCode, KEEP_MESSAGES_HEADER, MessageStoreBody, MessageStoreCompacted,
     MessageStoreMoved, StoreEngine,
 };
@@ -42,9 +42,7 @@ pub(super) const KEEP_MESSAGES: &[Parameter] = &[parameter::header(
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
-        rule: Rule::of_cluster(Role::Admin)
-            .audited("store.move")
-            .writing(FORMAT_10),
+        rule: Rule::of_cluster(Role::Admin).audited("store.move"),
         parameters: &[KEEP_MESSAGES],
         description: "The messages and their positions go along. If the store was dead before, `message` names their loss.",
         body: Some(Content::of::<MessageStoreBody>(r#"{"node":2}"#)),
@@ -167,7 +165,7 @@ impl ChangeWithStore {
         };
         let moved = api.backend.view().store_choice().filter(is_moved);
 
-        // A leader of an earlier release reports no loss, and the answer of another may get lost.
+        // The answer of the leader, which reports a loss, may get lost.
         let loss = match (&self.loss, moved) {
             (None, Some(store)) => return StoreOutcome::Moved { node: store.node },
             (Some(why), _) => format!("could not go along, so clients see a gap: {why}"),
@@ -180,8 +178,8 @@ impl ChangeWithStore {
         ))
     }
 
-    /// Fails if a store that had to keep its messages is lost all the same: with its disk, by
-    /// another request, or by a leader of an earlier release.
+    /// Fails if a store that had to keep its messages is lost all the same: with its disk, or by
+    /// another request.
     pub(super) fn check_kept(&self, api: &Api) -> Result<(), Error> {
         if !self.must_keep {
             return Ok(());

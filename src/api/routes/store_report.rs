@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_push::storage::store::{MessageStore, state_of};
-use switchboard_wire::bodies::{MessageStoreReport, StoreState};
+use switchboard_wire::http::{MessageStoreReport, StoreState};
 use switchboard_wire::stored::Usage;
 
 /// Asks the store, and adds the answer or its absence to a report that names the store.
@@ -41,9 +41,6 @@ pub(super) async fn complete(
             report.full_apps = full_apps;
             refusal.or_else(|| shares_refusal(&report.full_apps))
         }
-        Ok(None) if report.place.node.is_some() => Some(format!(
-            "{holder} answers, but runs a release that does not tell its room; upgrade it"
-        )),
         Ok(None) => Some(String::from(
             "Redis answers, but its INFO does not show used_memory",
         )),

@@ -14,14 +14,16 @@ use futures_util::future::join_all;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Serial};
-use switchboard_push::view::{LINEARIZE_MAX, View};
+use switchboard_peer::lease;
+use switchboard_push::view::View;
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::{Applied, BatchAnswer, ErrorCode, RenewAnswer, SyncAnswer};
+use switchboard_wire::http::{Applied, ErrorCode, SyncAnswer};
 
+use super::batch::AppliedBatch;
 use super::op_body::OpBody;
 use super::rule_selection::RuleSelection;
 use super::session_bodies::{Opening, SyncBody};
-use super::sessions::{self, OpenError, SessionBatch, SessionOps};
+use super::sessions::{self, OpenError, Renewal, SessionBatch, SessionOps};
 use super::{owner_urls, shared_urls};
 use crate::answer::RevisionHeaders;
 use crate::extract::request;
@@ -65,14 +67,14 @@ async fn post(State(api): State<Api>, request: Request) -> Result<Response, Erro
     };
 
     if let Some(epoch) = former
-        && may_be_former(api.backend.view(), epoch, &body.gateway).await
+        && is_own(api.backend.view(), epoch, &body).await?
         && let Some(response) =
             renew_and_apply(&api, epoch, ops, body.seq, &body.pending, rules).await?
     {
         return Ok(response);
     }
 
-    let epoch = replace(&api, former, body.opening(Some(body.nonce.clone()), 1)?).await?;
+    let epoch = replace(&api, former, body.opening()?).await?;
     let mut answer = first_answer(&api, epoch, None).await?;
     answer.warning = shared_urls::warning(api.backend.view(), epoch).await;
     Ok(RevisionHeaders::revision(answer.revision).json(StatusCode::OK, &answer))
@@ -101,9 +103,7 @@ pub(crate) async fn first_answer(
             "the new session is over already; try again",
         )
     };
-    let renewed = sessions::renew_lease(api, epoch, 0)
-        .await?
-        .ok_or_else(over)?;
+    let renewed = sessions::renew_lease(api, epoch).await?.ok_or_else(over)?;
 
     let rules = RuleSelection {
         app,
@@ -115,19 +115,16 @@ pub(crate) async fn first_answer(
     })
 }
 
-/// Whether a gateway can have had this session. With an id from a cluster that has lost its data,
-/// it would otherwise renew and change a session of the new one.
-async fn may_be_former(view: &dyn View, epoch: Epoch, gateway: &str) -> bool {
-    // A renewal does not depend on the view of this process.
-    if view.revision() < epoch && view.refresh(LINEARIZE_MAX).await.is_err() {
-        return true;
-    }
+/// Whether the sender has this live session. With an id from a cluster that has lost its data, it
+/// would otherwise renew and change a session of the new one.
+async fn is_own(view: &dyn View, epoch: Epoch, body: &SyncBody) -> Result<bool, Error> {
+    let Some(session) = sessions::find(view, epoch).await? else {
+        return Ok(false);
+    };
 
     // A session with this attempt was opened to follow its own id, and no answer has named it.
-    let is_unanswered = |attempt: u64| attempt == epoch.saturating_add(1);
-    view.session(epoch)
-        .value
-        .is_some_and(|session| *session.gateway == *gateway && !is_unanswered(session.attempt))
+    let is_unanswered = session.attempt == epoch.saturating_add(1);
+    Ok(*session.gateway == *body.gateway && *session.nonce == *body.nonce && !is_unanswered)
 }
 
 /// Opens the session after `former`, or finds the one that an earlier copy of the request opened.
@@ -172,10 +169,15 @@ pub(crate) async fn renew_and_apply(
 
     // Both at once: a lease is also renewed while a full disk or a slow one holds up changes. The
     // leader confirms a renewal without a delay if it follows a batch.
-    let renewal = sessions::renew_lease(api, epoch, 0);
+    let renewal = sessions::renew_lease(api, epoch);
     let (applied, renewed) = tokio::join!(biased; apply(api, batch), renewal);
-    let Some(renewed) = renewed? else {
-        return Ok(None);
+    let renewed = match renewed {
+        Ok(Some(renewed)) => renewed,
+        Ok(None) => return Ok(None),
+        Err(error) if applied.as_ref().is_some_and(may_be_applied) => {
+            return Err(error.applied(Applied::Unknown));
+        }
+        Err(error) => return Err(error),
     };
 
     let view = api.backend.view();
@@ -189,7 +191,7 @@ pub(crate) async fn renew_and_apply(
 }
 
 /// Applies a batch, unless it is empty.
-async fn apply(api: &Api, batch: SessionBatch) -> Option<Result<BatchAnswer, Error>> {
+async fn apply(api: &Api, batch: SessionBatch) -> Option<Result<AppliedBatch, Error>> {
     if batch.is_empty() {
         return None;
     }
@@ -202,6 +204,10 @@ async fn apply(api: &Api, batch: SessionBatch) -> Option<Result<BatchAnswer, Err
     };
     let applied = Deadline::after(APPLY_TIMEOUT).limit(batch.apply(api)).await;
     Some(applied.unwrap_or_else(|_| Err(late().applied(Applied::Unknown))))
+}
+
+fn may_be_applied(result: &Result<AppliedBatch, Error>) -> bool {
+    !result.as_ref().is_err_and(Error::had_no_effect)
 }
 
 /// Revision of each grant, as far as this process has seen it.
@@ -219,13 +225,13 @@ async fn grants(view: &dyn View, epoch: Epoch, pending: &[Serial]) -> Vec<Option
 
 fn answer(
     epoch: Epoch,
-    renewed: RenewAnswer,
-    applied: Option<Result<BatchAnswer, Error>>,
+    renewed: Renewal,
+    applied: Option<Result<AppliedBatch, Error>>,
     granted: Vec<Option<Revision>>,
 ) -> SyncAnswer {
-    // The renewal can be confirmed before the batch is committed.
+    // The renewal can be confirmed before or after the batch is committed.
     let revision = match &applied {
-        Some(Ok(done)) => done.revision.max(renewed.revision),
+        Some(Ok(done)) => done.revision,
         _ => renewed.revision,
     };
     let (results, error) = match applied {
@@ -236,13 +242,13 @@ fn answer(
 
     SyncAnswer {
         session: format!("s-{epoch}"),
-        serve_ms: renewed.serve_ms,
-        renew_every_ms: sessions::renew_every_ms(renewed.lease_ms),
+        serve_ms: clock::millis(lease::serve(renewed.lease)),
+        renew_every_ms: clock::millis(lease::renew_every(renewed.lease)),
         results,
         error,
         granted,
         requests: renewed.requests,
-        draining: renewed.draining,
+        draining: renewed.is_draining,
         revision,
         member_rules: None,
         warning: None,

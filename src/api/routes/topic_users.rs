@@ -7,7 +7,7 @@ use axum::handler::Handler;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use switchboard_directory::{Directory, MemberRules, Role, scope};
-use switchboard_wire::bodies::{ErrorCode, TopicUsers};
+use switchboard_wire::http::{ErrorCode, TopicUsers};
 
 use super::cursor::NameCursor;
 use super::topics::PAGE;
@@ -46,7 +46,6 @@ async fn get(
 
     fresh.freshen(api.backend.view()).await?;
     if !api.holds_state() {
-        // Without a rule, a node may run a release that lacks this route.
         check_covered(&api.backend.member_rules(), &topic)?;
         return api.pass_on(&uri, &fresh).await;
     }
@@ -54,7 +53,7 @@ async fn get(
     let directory = api.state();
     check_covered(directory.member_rules(), &topic)?;
     let mut body = page(&directory, &topic, cursor.as_ref(), limit);
-    body.complete &= !api.backend.awaits_processes();
+    body.complete &= !api.node()?.awaits_processes();
     Ok(RevisionHeaders::revision(body.revision).json(StatusCode::OK, &body))
 }
 
@@ -84,12 +83,12 @@ fn page(
     let next_cursor = NameCursor::end_page(&mut users, limit, revision, String::as_str);
 
     let unreported = directory.unreported_for_topic(topic);
-    TopicUsers {
-        topic: scope::bare(topic).to_owned(),
-        users,
-        next_cursor,
-        complete: unreported.is_empty(),
-        unknown: unreported.iter().map(ToString::to_string).collect(),
-        revision,
-    }
+    let mut body = TopicUsers::default();
+    body.topic = scope::bare(topic).to_owned();
+    body.users = users;
+    body.next_cursor = next_cursor;
+    body.complete = unreported.is_empty();
+    body.unknown = unreported.iter().map(ToString::to_string).collect();
+    body.revision = revision;
+    body
 }

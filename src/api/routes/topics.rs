@@ -19,10 +19,10 @@ use switchboard_directory::Role;
 use switchboard_directory::limits::OP_TOPICS_MAX;
 use switchboard_directory::{ConnectionId, Epoch, Session, Topic, scope};
 use switchboard_push::view::AtRevision;
-use switchboard_wire::bodies::{
+use switchboard_wire::client::pattern_warning;
+use switchboard_wire::http::{
     SubscribeAnswer, SubscribeBody, TopicBody, TopicCount, TopicList, TopicMember, TopicMembers,
 };
-use switchboard_wire::client::pattern_warning;
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Member};
 
 use super::cursor::Cursor;
@@ -183,7 +183,7 @@ pub(crate) async fn largest(
     let AtRevision {
         value: known,
         revision,
-    } = api.backend.topics(ask).await?;
+    } = api.node()?.topics(ask).await?;
 
     let SubscriberCounts {
         mut topics,

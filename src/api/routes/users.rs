@@ -10,7 +10,7 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::Directory;
 use switchboard_directory::Role;
 use switchboard_push::view::AtRevision;
-use switchboard_wire::bodies::{
+use switchboard_wire::http::{
     ErrorCode, HistoryBody, LastEnd, OfflineCauses, UserBody, UsersBody, UsersQuery,
 };
 
@@ -185,7 +185,7 @@ async fn history(
     })?;
 
     // The notes of moderators are for keys that may list bans.
-    if let Some(ban) = causes.as_mut().and_then(|causes| causes.ban.as_mut())
+    if let Some(ban) = &mut causes.ban
         && caller.check_role(Role::Control).is_err()
     {
         ban.reason = None;

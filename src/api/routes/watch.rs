@@ -21,7 +21,7 @@ use switchboard_directory::limits::{CHANNEL_BYTES_MAX, OFFLINE_AFTER_MS_MAX};
 use switchboard_directory::pattern::Pattern;
 use switchboard_push::shares::SharePermit;
 use switchboard_runtime::net::http::ListenerInfo;
-use switchboard_wire::bodies::ErrorCode;
+use switchboard_wire::http::ErrorCode;
 use switchboard_wire::lines;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;

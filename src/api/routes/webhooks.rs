@@ -21,7 +21,7 @@ use switchboard_runtime::net::http::{with_headers, without_password, without_sec
 use switchboard_runtime::secrets::is_sealed;
 use switchboard_runtime::signature::Signer;
 use switchboard_runtime::{clock, random};
-use switchboard_wire::bodies::{
+use switchboard_wire::http::{
     Applied, DeadLetterBody, DeadLetters, ErrorCode, WebhookAnswer, WebhookBehind, WebhookBody,
     WebhookFailing, WebhookList, WebhookStatus,
 };
@@ -147,14 +147,14 @@ async fn create(
     };
     match api.ask(request).await? {
         Answer::WebhookPut(Ok(id)) => {
-            let webhook = WebhookBody {
-                url: without_password(&body.url),
-                secret: generated,
-                ..body
-            };
             let answer = WebhookAnswer {
                 id: name(id),
-                webhook,
+                url: without_password(&body.url),
+                types: body.types,
+                user: body.user,
+                prefix: body.prefix,
+                offline_after_ms: body.offline_after_ms,
+                secret: generated,
                 revision: id,
                 warnings: report.warnings(),
             };

@@ -11,7 +11,7 @@ use switchboard_peer::lease::LEASES;
 use switchboard_push::carrier::{CarriedStreamSettings, Frame, StreamRegistration};
 use switchboard_push::view::{LINEARIZE_MAX, View};
 use switchboard_runtime::clock::millis;
-use switchboard_wire::bodies::{Applied, ErrorCode, SyncAnswer};
+use switchboard_wire::http::{Applied, ErrorCode, SyncAnswer};
 use switchboard_wire::peer::{Answer, FRAME_BYTES_MAX};
 use switchboard_wire::request::DirectoryRequest;
 use switchboard_wire::session_stream::{Attach, Hello, VERSION};
@@ -63,7 +63,7 @@ pub(super) async fn attach<'a>(
     peer: &'a Peer,
 ) -> Result<AttachedStream<'a>, CloseReason> {
     let hello = Hello {
-        version: Some(VERSION),
+        version: VERSION,
         gateway: peer.carrier.name.to_string(),
         heartbeat_ms: millis(HEARTBEAT),
         frame_bytes_max: FRAME_BYTES_MAX,
@@ -152,6 +152,11 @@ async fn attach_session(
         ..
     } = body;
 
+    if !kinds {
+        return Err(Error::bad_request(
+            "kinds: must be true; a library that does not send it is too old, so upgrade it to Switchboard 0.6.0 first",
+        ));
+    }
     if number == 0 {
         return Err(Error::bad_request("attachment: 0; the first one is 1"));
     }
@@ -175,7 +180,6 @@ async fn attach_session(
     let terms = CarriedStreamSettings {
         app: attachment.app.clone(),
         lease: Duration::from_millis(lease_ms.into()).min(*LEASES.end()),
-        has_kinds: kinds,
     };
     let former = session
         .map(|id| request::session("session", &id))
@@ -195,7 +199,7 @@ async fn attach_session(
         // A late copy has a lower number, and so replaces no session.
         let open = Opening {
             gateway,
-            nonce: Some(nonce),
+            nonce,
             url: None,
             deliver_url: None,
             lease_ms,

@@ -17,7 +17,7 @@ use switchboard_push::carrier::{CarriedStream, StreamRegistration, TICK};
 use switchboard_runtime::clock::millis;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::own_wakes;
-use switchboard_wire::bodies::{Applied, EndSessionBody, ErrorCode};
+use switchboard_wire::http::{Applied, EndSessionBody, ErrorCode};
 use switchboard_wire::session_stream::SyncRequest;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;

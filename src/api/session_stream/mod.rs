@@ -30,7 +30,7 @@ use hyper::upgrade::OnUpgrade;
 use switchboard_directory::Role;
 use switchboard_push::carrier::Carrier;
 use switchboard_runtime::net::http::ListenerInfo;
-use switchboard_wire::bodies::ErrorCode;
+use switchboard_wire::http::ErrorCode;
 use switchboard_wire::request::DirectoryRequest;
 use switchboard_wire::session_stream::PATH;
 use switchboard_wire::stream_report::StreamOrigin;
@@ -82,7 +82,7 @@ async fn upgrade(
     })?;
 
     let unavailable = |why: &str| Error::new(ErrorCode::Unavailable, why);
-    let Some(carrier) = api.backend.carrier().cloned() else {
+    let Some(carrier) = api.carrier().cloned() else {
         return Err(unavailable(
             "a directory node carries no session streams; use the API of a gateway",
         ));

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use axum::extract::{ConnectInfo, Request};
-use switchboard_wire::bodies::SERVER_HEADER;
+use switchboard_wire::http::SERVER_HEADER;
 use switchboard_wire::stream_report::StreamOrigin;
 
 use crate::audit::key_name;

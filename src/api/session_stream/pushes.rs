@@ -13,7 +13,7 @@ use switchboard_push::carrier::CarriedStream;
 use switchboard_push::shares::QueueShare;
 use switchboard_push::{FinishedPush, PushRequest, RunResults, Sequence, Target};
 use switchboard_runtime::lock::Lock;
-use switchboard_wire::bodies::{Applied, ErrorCode};
+use switchboard_wire::http::{Applied, ErrorCode};
 use switchboard_wire::peer::Ack;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};

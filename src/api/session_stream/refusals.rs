@@ -7,7 +7,7 @@ use axum::response::Response;
 use metrics::counter;
 use switchboard_directory::limits::DEFAULT_APP;
 use switchboard_directory::{KeyHash, Role, scope};
-use switchboard_wire::bodies::{APP_HEADER, StreamRefusalCause};
+use switchboard_wire::http::{APP_HEADER, StreamRefusalCause};
 use switchboard_wire::stream_report::StreamOrigin;
 
 use super::{PATH, is_drained, origin};
@@ -40,7 +40,7 @@ impl Handshake {
         let key = hash.and_then(|hash| api.backend.key(&hash).ok().flatten());
         let name = match &key {
             Some(key) => Some(key.name.clone()),
-            None => hash.and_then(|hash| api.backend.revoked_key(&hash)),
+            None => hash.and_then(|hash| api.backend.role().gateway()?.revoked_key(&hash)),
         };
 
         // Only a caller with access to an app can add a refusal to the list of that app.
@@ -105,7 +105,7 @@ fn cause_of(api: &Api, error: &Error) -> StreamRefusalCause {
         StatusCode::FORBIDDEN | StatusCode::NOT_FOUND => StreamRefusalCause::App,
         StatusCode::TOO_MANY_REQUESTS => StreamRefusalCause::Limit,
         StatusCode::CONFLICT => StreamRefusalCause::NameTaken,
-        StatusCode::SERVICE_UNAVAILABLE => match backend.carrier() {
+        StatusCode::SERVICE_UNAVAILABLE => match api.carrier() {
             None => StreamRefusalCause::NotAGateway,
             Some(carrier) if is_starting() || is_drained(api, carrier) => {
                 StreamRefusalCause::Draining

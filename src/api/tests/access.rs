@@ -11,7 +11,7 @@ use super::*;
 use crate::catalog::GROUPS;
 use crate::route::Group;
 use crate::rule::Access;
-use crate::{AccessPolicy, Backend, KeyPolicy, TrustedProcess};
+use crate::{AccessPolicy, DirectoryBackend, KeyPolicy, TrustedProcess};
 
 async fn start(keys: KeyPolicy) -> Api {
     let access = AccessPolicy {
@@ -254,20 +254,15 @@ async fn with_tenants() -> (Api, [String; 2]) {
         ..of_users("acme")
     })
     .await;
-    let opened = json!({"gateway": "gw", "url": "ws://x/ws"});
-    let session = api
-        .call_as("admin", "POST", "/v1/sessions", &opened)
-        .await
-        .json()["session"]
-        .clone();
-    let batch = format!("/v1/sessions/{}/batch", session.as_str().unwrap());
+    let opened = json!({"gateway": "gw", "nonce": "n", "url": "ws://x/ws"});
+    let session = api.call_as("admin", "POST", SYNC, &opened).await.json()["session"].clone();
     let op = |serial: u64, user: &str| json!({"op": "register", "serial": serial, "user": user});
     let done = api
         .call_as(
             "admin",
             "POST",
-            &batch,
-            &json!({"ops": [op(1, "acme:1"), op(2, "bob")]}),
+            SYNC,
+            &json!({"gateway": "gw", "nonce": "n", "session": session, "ops": [op(1, "acme:1"), op(2, "bob")]}),
         )
         .await
         .json();

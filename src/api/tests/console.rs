@@ -64,12 +64,9 @@ async fn no_path_leads_out_of_the_console() {
 async fn the_policy_allows_the_address_of_a_gateway_and_no_other() {
     let api = Api::start().await;
     let opened = api
-        .post(
-            "/v1/sessions",
-            json!({"gateway": "gw", "url": "wss://gw.example:8443/ws"}),
-        )
+        .open(json!({"gateway": "gw", "url": "wss://gw.example:8443/ws"}))
         .await;
-    assert_eq!(opened.status, 201, "{:?}", opened.body);
+    assert_eq!(opened.status, 200, "{:?}", opened.body);
     for (client, end) in [
         (
             "wss://gw.example:8443/ws",

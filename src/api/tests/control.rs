@@ -23,10 +23,7 @@ async fn a_disconnect_asks_the_gateway_and_says_who_is_still_there() {
         got.header("x-revision"),
         Some(revision.to_string().as_str())
     );
-    let renewed = api
-        .call(Method::PUT, &format!("{session}/renew"), &[], "")
-        .await
-        .json();
+    let renewed = api.sync(&session, json!({})).await.json();
     let request = |id: &String| json!({"connection": id, "code": 4321, "reason": "moved"});
     assert_eq!(
         renewed["requests"],
@@ -76,10 +73,7 @@ async fn a_disconnect_asks_the_gateway_and_says_who_is_still_there() {
         )
         .await;
     assert_eq!((gone.status, gone.body.len()), (204, 0));
-    let renewed = api
-        .call(Method::PUT, &format!("{session}/renew"), &[], "")
-        .await
-        .json();
+    let renewed = api.sync(&session, json!({})).await.json();
     assert_eq!(
         renewed["requests"][1],
         json!({"connection": ids[1], "code": 4500})
@@ -221,10 +215,7 @@ async fn a_banned_user_is_closed_and_refused_until_the_ban_is_lifted() {
         api.get("/v1/bans").await.json(),
         json!({"bans": [ban], "next_cursor": null, "revision": revision})
     );
-    let renewed = api
-        .call(Method::PUT, &format!("{session}/renew"), &[], "")
-        .await
-        .json();
+    let renewed = api.sync(&session, json!({})).await.json();
     assert_eq!(
         renewed["requests"],
         json!([{"connection": ids[0], "code": 4003, "reason": "spam"}])

@@ -45,12 +45,7 @@ async fn a_gateway_is_drained_as_asked_and_undrained() {
         "nobody takes clients"
     );
 
-    let draining = async || {
-        api.call(Method::PUT, &format!("{session}/renew"), &[], "")
-            .await
-            .json()["draining"]
-            .clone()
-    };
+    let draining = async || api.sync(&session, json!({})).await.json()["draining"].clone();
     assert_eq!(draining().await, true, "a gateway of one's own hears of it");
 
     for _ in 0..2 {
@@ -63,7 +58,7 @@ async fn a_gateway_is_drained_as_asked_and_undrained() {
         shown().await,
         [(json!(false), json!(1.0)), (json!(true), json!(0.0))]
     );
-    assert_eq!(draining().await, Value::Null);
+    assert_eq!(draining().await, false);
 }
 
 #[tokio::test]
@@ -83,7 +78,7 @@ async fn a_mark_outlives_the_session_of_its_gateway() {
         (&json!(false), &Value::Null)
     );
     let again = json!({"gateway": "gw-1", "nonce": "another"});
-    assert_eq!(api.post("/v1/sessions", again).await.status, 201);
+    assert_eq!(api.open(again).await.status, 200);
     assert_eq!(
         api.get("/v1/gateways").await.json()["gateways"][0]["draining"],
         true

@@ -67,20 +67,18 @@ async fn every_failure_has_the_one_form() {
 async fn a_body_is_an_object_and_never_its_fields_in_a_row() {
     let api = Api::start().await;
     let (session, _) = api.session("gw-1").await;
-    let renew = format!("{session}/renew");
     for (method, path, body) in [
         (Method::PUT, "/v1/bans/bob", "[]"),
         (Method::PUT, "/v1/bans/bob", "[null,\"spam\"]"),
         (Method::POST, "/v1/users:lookup", " [[\"a\"]]"),
-        (Method::POST, "/v1/sessions", "[\"gw-2\"]"),
-        (Method::PUT, renew.as_str(), "[3]"),
+        (Method::POST, SYNC, "[\"gw-2\",\"n\"]"),
         (Method::DELETE, session.as_str(), "[true]"),
     ] {
         let got = api.call(method, path, &[], body).await;
         assert_eq!(got.error(), (400, "bad_request".into()), "{path}: {body}");
     }
     assert_eq!(api.get("/v1/bans").await.json()["bans"], json!([]));
-    assert_eq!(api.put(&renew, json!({})).await.status, StatusCode::OK);
+    assert_eq!(api.sync(&session, json!({})).await.status, StatusCode::OK);
 }
 
 #[tokio::test]
@@ -276,20 +274,21 @@ async fn requests_beyond_what_may_wait_for_the_leader_are_refused_and_renewals_n
     )
     .await;
     full.backend.begin_with(api.backend.directory());
-    let refused = full
-        .post(&format!("{session}/batch"), json!({"ops": []}))
-        .await;
+    let ops = json!([{"op": "unregister", "serial": 1}]);
+    let renewed = full.sync(&session, json!({ "ops": ops })).await;
+    assert_eq!(renewed.status, StatusCode::OK);
+    let error = renewed.json()["error"].take();
+    assert_eq!(
+        (&error["code"], &error["applied"]),
+        (&json!("rate_limited"), &json!("no"))
+    );
+
+    let refused = full.open(json!({"gateway": "other"})).await;
     assert_eq!(
         (refused.error(), refused.header("retry-after")),
         ((429, "rate_limited".into()), Some("1"))
     );
     assert_eq!(refused.json()["error"]["applied"], json!("no"));
-    assert_eq!(
-        full.put(&format!("{session}/renew"), json!({}))
-            .await
-            .status,
-        StatusCode::OK
-    );
 }
 
 #[tokio::test]

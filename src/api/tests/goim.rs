@@ -11,7 +11,7 @@ use switchboard_wire::peer::{Ack, GatewayAnswer, GatewayAsk, Member, Payload};
 use switchboard_wire::request::DirectoryRequest;
 
 use super::*;
-use crate::{AccessPolicy, Backend, KeyPolicy};
+use crate::{AccessPolicy, DirectoryBackend, KeyPolicy};
 
 const JSON: Option<&str> = Some("application/json; charset=utf-8");
 const PLAIN: Option<&str> = Some("text/plain; charset=utf-8");

@@ -24,6 +24,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use backend::{TestBackend, line};
 use bytes::Bytes;
 use serde_json::{Value, json};
+use switchboard_push::view::View as _;
 use switchboard_runtime::net::http::{Client, ServeLimits, serve};
 use switchboard_runtime::net::{self, Listener};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -34,6 +35,13 @@ use tokio_util::sync::CancellationToken;
 use super::testing as backend;
 use super::{ApiLimits, router};
 use switchboard_test_support::{patience, scaled};
+
+const SYNC: &str = "/v1/sessions:sync";
+
+/// Epoch of the session at this path.
+fn epoch_of(path: &str) -> u64 {
+    path.trim_start_matches("/v1/sessions/s-").parse().unwrap()
+}
 
 struct Api {
     backend: Arc<TestBackend>,
@@ -139,29 +147,40 @@ impl Api {
         self.call(Method::POST, path, &[], body.to_string()).await
     }
 
+    /// Sends the first request of a gateway, whose nonce is its name unless the body has one.
+    async fn open(&self, mut body: Value) -> ApiResponse {
+        if body["nonce"].is_null() {
+            body["nonce"] = body["gateway"].clone();
+        }
+        self.post(SYNC, body).await
+    }
+
     /// Opens a session, and returns its path and epoch.
     async fn session(&self, gateway: &str) -> (String, u64) {
         let got = self
-            .post(
-                "/v1/sessions",
-                json!({"gateway": gateway, "url": "ws://x/ws"}),
-            )
+            .open(json!({"gateway": gateway, "url": "ws://x/ws"}))
             .await;
-        assert_eq!(got.status, StatusCode::CREATED);
-        let body = got.json();
-        (
-            format!("/v1/sessions/{}", body["session"].as_str().unwrap()),
-            body["epoch"].as_u64().unwrap(),
-        )
+        assert_eq!(got.status, StatusCode::OK);
+        let path = format!("/v1/sessions/{}", got.json()["session"].as_str().unwrap());
+        let epoch = epoch_of(&path);
+        (path, epoch)
+    }
+
+    /// Sends a request with these fields for the process of the live session at this path.
+    async fn sync(&self, session: &str, mut body: Value) -> ApiResponse {
+        let epoch = epoch_of(session);
+        let session = self.backend.view.session(epoch).value.expect("it is live");
+        body["gateway"] = json!(session.gateway);
+        body["nonce"] = json!(session.nonce);
+        body["session"] = json!(format!("s-{epoch}"));
+        self.post(SYNC, body).await
     }
 
     /// Registers users with serials from 1, and returns their connection ids.
     async fn register(&self, session: &str, users: &[&str]) -> Vec<String> {
         let op = |(serial, user)| json!({"op": "register", "serial": serial + 1, "user": user, "device": "web"});
         let ops: Vec<_> = users.iter().enumerate().map(op).collect();
-        let got = self
-            .post(&format!("{session}/batch"), json!({"seq": 1, "ops": ops}))
-            .await;
+        let got = self.sync(session, json!({"seq": 1, "ops": ops})).await;
         let results = got.json()["results"].as_array().unwrap().clone();
         results
             .iter()
@@ -171,9 +190,7 @@ impl Api {
 
     /// Sends one operation, and returns its result.
     async fn op(&self, session: &str, op: Value) -> Value {
-        let got = self
-            .post(&format!("{session}/batch"), json!({"ops": [op]}))
-            .await;
+        let got = self.sync(session, json!({"ops": [op]})).await;
         assert_eq!(got.status, StatusCode::OK, "{:?}", got.body);
         got.json()["results"][0].clone()
     }

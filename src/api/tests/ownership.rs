@@ -25,11 +25,7 @@ async fn the_newest_waits_for_its_place_unless_it_wants_it_at_once() {
         json!({"ok": true, "connection": format!("c-{new_epoch}-1"), "pending": true})
     );
 
-    let renewed = api
-        .call(Method::PUT, &format!("{old}/renew"), &[], "")
-        .await
-        .json();
-    assert_eq!(renewed["release"], json!([format!("c-{old_epoch}-1")]));
+    let renewed = api.sync(&old, json!({})).await.json();
     assert_eq!(
         renewed["requests"],
         json!([{"connection": format!("c-{old_epoch}-1"), "code": 4004}])
@@ -180,14 +176,11 @@ async fn a_session_joins_and_leaves_topics_whoever_of_it_subscribes() {
     assert_eq!(refused["error"]["code"], json!("bad_request"));
     let join = |count: usize| json!({"op": "join", "topics": vec!["t"; count]});
     let full = || json!({"ops": (0..16).map(|_| join(256)).collect::<Vec<_>>()});
-    assert_eq!(
-        api.post(&format!("{session}/batch"), full()).await.status,
-        200
-    );
+    assert_eq!(api.sync(&session, full()).await.status, 200);
     let mut more = full();
     more["ops"].as_array_mut().unwrap().push(join(1));
     assert_eq!(
-        api.post(&format!("{session}/batch"), more).await.error(),
+        api.sync(&session, more).await.error(),
         (413, "too_large".into())
     );
 }

@@ -357,7 +357,9 @@ async fn a_history_is_told_as_far_back_as_it_goes() {
         overrides.history = vec![("a/b", CLOSED), ("c", r#"{"type":"user.online"}"#)];
     });
     let got = api.get("/v1/users/a%2Fb/history").await;
-    let expected = format!(r#"{{"events":[{CLOSED}],"oldest_revision":3}}"#);
+    let expected = format!(
+        r#"{{"events":[{CLOSED}],"oldest_revision":3,"ban":null,"logout":null,"last_end":null}}"#
+    );
     assert_eq!(
         (got.status, std::str::from_utf8(&got.body).unwrap()),
         (200, expected.as_str())
@@ -365,7 +367,7 @@ async fn a_history_is_told_as_far_back_as_it_goes() {
     assert_eq!(got.header("x-revision"), Some("0"));
     assert_eq!(
         api.get("/v1/users/nobody/history").await.json(),
-        json!({"events": [], "oldest_revision": 3})
+        json!({"events": [], "oldest_revision": 3, "ban": null, "logout": null, "last_end": null})
     );
     assert_eq!(
         api.get("/v1/users/a/history?consistency=cached")
@@ -427,16 +429,16 @@ async fn a_last_close_that_comes_with_the_read_has_the_revision_of_that_read() {
 }
 
 #[tokio::test]
-async fn a_lookup_has_each_user_once_in_the_form_of_the_released_type() {
+async fn a_lookup_has_each_user_once_in_the_form_of_its_body() {
     let api = Api::start().await;
     let (session, _) = api.session("gw").await;
     api.register(&session, &["b\"ö", "a"]).await;
 
     let users = json!({"users": ["c", "b\"ö", "a", "c"]});
     let answer = api.post("/v1/users:lookup", users).await;
-    let released: switchboard_wire::http::UsersBody = serde_json::from_slice(&answer.body).unwrap();
-    assert_eq!(released.users.len(), 3);
-    assert_eq!(answer.body, serde_json::to_vec(&released).unwrap());
+    let body: switchboard_wire::http::UsersBody = serde_json::from_slice(&answer.body).unwrap();
+    assert_eq!(body.users.len(), 3);
+    assert_eq!(answer.body, serde_json::to_vec(&body).unwrap());
 }
 
 #[tokio::test]
@@ -501,6 +503,8 @@ async fn who_is_not_in_memory_and_can_not_be_asked_for_is_never_offline() {
         (503, "unavailable".into())
     );
     // Lists and counts need the complete state, so another process answers.
+    api.backend
+        .configure(|overrides| overrides.passed_on = Some(""));
     for path in [
         "/v1/connections?limit=7&gateway=g%2F1",
         "/v1/gateways",
@@ -509,7 +513,7 @@ async fn who_is_not_in_memory_and_can_not_be_asked_for_is_never_offline() {
         let got = api.get(path).await;
         assert_eq!(
             (got.status, got.header("x-revision"), &*got.body),
-            (418, Some("77"), path.as_bytes())
+            (200, Some("77"), path.as_bytes())
         );
     }
     assert_eq!(

@@ -310,8 +310,7 @@ async fn one_message_for_a_list_of_users_is_answered_for_each() {
 #[expect(clippy::too_many_lines, reason = "a list of cases")]
 async fn a_refusal_names_what_is_wrong_and_what_was_expected() {
     let api = Api::start().await;
-    let (session, _) = api.session("gw").await;
-    let batch = format!("{session}/batch");
+    api.session("gw").await;
     let long = "x".repeat(129);
     for (path, body, named, expected) in [
         (
@@ -393,14 +392,14 @@ async fn a_refusal_names_what_is_wrong_and_what_was_expected() {
             "255",
         ),
         (
-            "/v1/sessions",
-            json!({"gateway": ""}),
+            SYNC,
+            json!({"gateway": "", "nonce": "n"}),
             "gateway: empty",
             "128",
         ),
         (
-            "/v1/sessions",
-            json!({"gateway": "g", "lease_ms": 7}),
+            SYNC,
+            json!({"gateway": "g", "nonce": "n", "lease_ms": 7}),
             "lease_ms: 7",
             "3000 to 60000",
         ),
@@ -423,14 +422,14 @@ async fn a_refusal_names_what_is_wrong_and_what_was_expected() {
             "digit",
         ),
         (
-            batch.as_str(),
-            json!({"ops": [{"op": "jion"}]}),
+            SYNC,
+            json!({"gateway": "g", "nonce": "n", "ops": [{"op": "jion"}]}),
             "ops[0]: op: \"jion\"",
             "join",
         ),
         (
-            batch.as_str(),
-            json!({"ops": [{"op": "join", "topics": [7]}]}),
+            SYNC,
+            json!({"gateway": "g", "nonce": "n", "ops": [{"op": "join", "topics": [7]}]}),
             "ops[0].topics[0]: ",
             "text",
         ),

@@ -1,5 +1,6 @@
 //! Tests of the one request that keeps a custom gateway in the directory.
 
+use switchboard_push::view::FreshnessError;
 use switchboard_wire::peer::Failure;
 
 use super::*;
@@ -10,7 +11,7 @@ async fn sync(api: &Api, more: Value) -> Value {
     body.as_object_mut()
         .unwrap()
         .extend(more.as_object().unwrap().clone());
-    let got = api.post("/v1/sessions:sync", body).await;
+    let got = api.post(SYNC, body).await;
     assert_eq!(got.status, 200, "{:?}", got.body);
     got.json()
 }
@@ -185,7 +186,7 @@ async fn a_request_that_can_not_be_meant_is_refused_and_another_process_keeps_it
             "another process",
         ),
     ] {
-        let got = api.post("/v1/sessions:sync", body.clone()).await;
+        let got = api.post(SYNC, body.clone()).await;
         assert_eq!(got.error().0, status, "{body}");
         assert!(
             got.json()["error"]["message"]
@@ -214,9 +215,77 @@ async fn a_request_that_can_not_be_meant_is_refused_and_another_process_keeps_it
         .configure(|overrides| overrides.failure = Some(Failure::NoQuorum));
     let failed = api
         .post(
-            "/v1/sessions:sync",
+            SYNC,
             json!({"gateway": "gw", "nonce": "me", "session": session}),
         )
         .await;
     assert_eq!(failed.error(), (503, "unavailable".into()));
+}
+
+#[tokio::test]
+async fn results_have_the_revision_of_their_batch_also_in_a_repetition() {
+    let api = Api::start().await;
+    let (session, _) = api.session("gw").await;
+    let batch = json!({"seq": 1, "ops": [register(1, "alice")]});
+    let first = api.sync(&session, batch.clone()).await.json();
+    assert_eq!(first["revision"], first["results"][0]["granted"]);
+
+    api.session("other").await;
+    assert_eq!(api.sync(&session, batch).await.json(), first);
+}
+
+#[tokio::test]
+async fn another_process_with_the_name_and_the_id_of_a_session_changes_nothing() {
+    let api = Api::start().await;
+    let (path, epoch) = api.session("gw").await;
+    api.register(&path, &["alice"]).await;
+
+    let ops = json!([{"op": "unregister", "serial": 1}]);
+    let body =
+        json!({"gateway": "gw", "nonce": "stranger", "session": format!("s-{epoch}"), "ops": ops});
+    assert_eq!(api.post(SYNC, body).await.error(), (409, "conflict".into()));
+    let ended = api
+        .call(Method::DELETE, &path, &[], r#"{"nonce":"stranger"}"#)
+        .await;
+    assert_eq!(ended.status, 204);
+    let alice = api.get("/v1/users/alice").await.json();
+    assert_eq!(alice["online"], true);
+
+    api.call(Method::DELETE, &path, &[], r#"{"nonce":"gw"}"#)
+        .await;
+    assert_eq!(api.get("/v1/users/alice").await.json()["online"], false);
+}
+
+#[tokio::test]
+async fn a_process_that_can_not_tell_the_owner_of_a_session_neither_renews_nor_ends_it() {
+    let api = Api::start().await;
+    api.backend
+        .configure(|overrides| overrides.stale = Some(FreshnessError::NoQuorum));
+
+    let renewal = json!({"gateway": "gw", "nonce": "me", "session": "s-9"});
+    for refused in [
+        api.post(SYNC, renewal).await,
+        api.call(Method::DELETE, "/v1/sessions/s-9", &[], r#"{"nonce":"me"}"#)
+            .await,
+    ] {
+        assert_eq!(refused.error(), (503, "unavailable".into()));
+        assert_eq!(refused.json()["error"]["applied"], "no");
+    }
+}
+
+#[tokio::test]
+async fn a_failed_renewal_does_not_deny_the_batch_beside_it() {
+    let api = Api::start().await;
+    let (session, _) = api.session("gw").await;
+    api.backend
+        .configure(|overrides| overrides.renewal_failure = Some(Failure::NoQuorum));
+
+    let alone = api.sync(&session, json!({})).await;
+    assert_eq!(alone.json()["error"]["applied"], "no");
+
+    let beside = api
+        .sync(&session, json!({"ops": [register(1, "alice")]}))
+        .await;
+    assert_eq!(beside.json()["error"]["applied"], "unknown");
+    assert_eq!(api.get("/v1/users/alice").await.json()["online"], true);
 }

@@ -3,7 +3,7 @@
 use switchboard_directory::{Command, DeadLetter, Failing, FeedPlace, WebhookReport};
 
 use super::*;
-use crate::Backend;
+use crate::NodeRole;
 
 #[tokio::test]
 async fn a_webhook_is_registered_shown_without_its_secret_and_removed() {
@@ -152,14 +152,7 @@ async fn the_password_in_a_url_is_never_shown() {
     );
     let number = added.json()["revision"].as_u64().unwrap();
     assert_eq!(
-        &*api
-            .backend
-            .state()
-            .unwrap()
-            .webhook(number)
-            .unwrap()
-            .webhook
-            .url,
+        &*api.backend.state().webhook(number).unwrap().webhook.url,
         "http://user:hush@a/?b=c"
     );
 }

@@ -10,33 +10,19 @@ use super::*;
 #[tokio::test]
 async fn a_session_lives_from_opening_to_its_end() {
     let api = Api::start().await;
-    let open = json!({"gateway": "gw-9", "nonce": "me", "lease_ms": 4000});
-    let got = api.post("/v1/sessions", open.clone()).await;
-    let body = got.json();
-    assert_eq!(got.status, 201);
-    let epoch = body["epoch"].as_u64().unwrap();
-    let expected = json!({"session": format!("s-{epoch}"), "epoch": epoch, "lease_ms": 4000, "serve_ms": 3200,
-                          "renew_every_ms": 800});
-    assert_eq!(body, expected);
+    let opened = api
+        .open(json!({"gateway": "gw-9", "lease_ms": 4000}))
+        .await
+        .json();
     assert_eq!(
-        api.post("/v1/sessions", open).await.json(),
-        expected,
-        "a repeated request is answered as the first was"
+        (&opened["serve_ms"], &opened["renew_every_ms"]),
+        (&json!(3200), &json!(800))
     );
-    let taken = api.post("/v1/sessions", json!({"gateway": "gw-9"})).await;
-    assert_eq!(taken.error(), (409, "conflict".into()));
+    let path = format!("/v1/sessions/{}", opened["session"].as_str().unwrap());
+    assert_eq!(api.sync(&path, json!({})).await.json(), opened);
 
-    let path = format!("/v1/sessions/s-{epoch}");
-    let renewed = api
-        .call(Method::PUT, &format!("{path}/renew"), &[], "")
-        .await;
-    assert_eq!(
-        renewed.json(),
-        json!({"lease_ms": 4000, "serve_ms": 3200, "release": [], "requests": [],
-                          "revision": api.backend.revision()})
-    );
     let ids = api.register(&path, &["alice"]).await;
-    assert_eq!(ids, [format!("c-{epoch}-1")]);
+    assert_eq!(ids, [format!("c-{}-1", epoch_of(&path))]);
     for _ in 0..2 {
         let ended = api
             .call(Method::DELETE, &path, &[], r#"{"fenced":true}"#)
@@ -46,27 +32,6 @@ async fn a_session_lives_from_opening_to_its_end() {
     assert_eq!(
         api.get("/v1/users/alice").await.json()["online"],
         json!(false)
-    );
-    let renewed = api
-        .call(
-            Method::PUT,
-            &format!("{path}/renew"),
-            &[],
-            r#"{"handled_revision":3}"#,
-        )
-        .await;
-    assert_eq!(renewed.error(), (410, "gone".into()));
-    assert_eq!(
-        api.post(&format!("{path}/batch"), json!({"ops": []}))
-            .await
-            .error(),
-        (412, "fenced".into())
-    );
-    assert_eq!(
-        api.post("/v1/sessions/s-x/batch", json!({"ops": []}))
-            .await
-            .error(),
-        (412, "fenced".into())
     );
     assert_eq!(
         api.call(Method::DELETE, "/v1/sessions/what", &[], "")
@@ -92,14 +57,14 @@ async fn a_session_that_makes_no_sense_is_refused() {
         json!({"gateway": "g", "url": "wss://a, wss://b"}),
     ] {
         assert_eq!(
-            api.post("/v1/sessions", body.clone()).await.error(),
+            api.open(body.clone()).await.error(),
             (400, "bad_request".into()),
             "{body}"
         );
     }
     assert_eq!(api.backend.revision(), 0, "nothing was proposed");
     let https = json!({"gateway": "g", "deliver_url": "https://x/"});
-    assert_eq!(api.post("/v1/sessions", https).await.status, 201);
+    assert_eq!(api.open(https).await.status, 200);
 }
 
 #[tokio::test]
@@ -120,10 +85,9 @@ async fn a_url_that_leads_where_no_request_may_go_is_refused_at_once() {
     ] {
         let url = format!("http://{host}/");
         let webhook = api.post("/v1/webhooks", json!({"url": url})).await;
-        let session = api
-            .post("/v1/sessions", json!({"gateway": host, "deliver_url": url}))
-            .await;
-        assert_eq!((webhook.status, session.status), (status, status), "{host}");
+        let session = api.open(json!({"gateway": host, "deliver_url": url})).await;
+        let opened = if status == 400 { 400 } else { 200 };
+        assert_eq!((webhook.status, session.status), (status, opened), "{host}");
         for (refused, field) in [(webhook, "url"), (session, "deliver_url")]
             .into_iter()
             .filter(|_| status == 400)
@@ -149,10 +113,10 @@ async fn others_are_told_an_address_that_leads_to_a_gateway_or_none() {
         ("g-3", "10.0.0.1:9000"),
     ] {
         assert_eq!(
-            api.post("/v1/sessions", json!({"gateway": gateway, "url": url}))
+            api.open(json!({"gateway": gateway, "url": url}))
                 .await
                 .status,
-            201,
+            200,
             "{url:?}"
         );
     }
@@ -183,7 +147,7 @@ async fn every_operation_of_a_batch_has_its_outcome() {
         {"op": "meta", "serial": 9, "meta": {}},
         {"op": "unregister", "serial": 9},
     ]});
-    let got = api.post(&format!("{session}/batch"), batch.clone()).await;
+    let got = api.sync(&session, batch.clone()).await;
     let body = got.json();
     assert_eq!(
         (got.status, got.header("x-revision")),
@@ -202,7 +166,7 @@ async fn every_operation_of_a_batch_has_its_outcome() {
     assert_eq!((code(5), code(6)), (Some("fenced"), Some("not_found")));
     assert_eq!(results[7], json!({"ok": true, "existed": false}));
     assert_eq!(
-        api.post(&format!("{session}/batch"), batch).await.json(),
+        api.sync(&session, batch).await.json(),
         body,
         "a repeated batch takes effect once"
     );
@@ -211,14 +175,12 @@ async fn every_operation_of_a_batch_has_its_outcome() {
         json!({"b": 1})
     );
 
-    let gap = api
-        .post(&format!("{session}/batch"), json!({"seq": 3, "ops": []}))
-        .await;
+    let early = json!({"seq": 3, "ops": [{"op": "unregister", "serial": 1}]});
+    let gap = api.sync(&session, early).await.json()["error"].take();
     assert_eq!(
-        (gap.error(), &gap.json()["expected"]),
-        ((409, "conflict".into()), &json!(2))
+        (&gap["code"], &gap["applied"]),
+        (&json!("conflict"), &json!("no"))
     );
-    assert_eq!(gap.json()["error"]["applied"], json!("no"));
 }
 
 #[tokio::test]
@@ -251,23 +213,17 @@ async fn a_batch_that_can_not_be_meant_changes_nothing() {
     ] {
         let first =
             register(json!({"serial": 1, "handover": "wait", "per": "user", "policy": "multi"}));
-        let got = api
-            .post(&format!("{session}/batch"), json!({"ops": [first, op]}))
-            .await;
+        let got = api.sync(&session, json!({"ops": [first, op]})).await;
         assert_eq!(got.error().0, expected, "{op}");
     }
     let many: Vec<_> = (0..4097)
         .map(|n| json!({"op": "unregister", "serial": n}))
         .collect();
-    let got = api
-        .post(&format!("{session}/batch"), json!({ "ops": many }))
-        .await;
+    let got = api.sync(&session, json!({ "ops": many })).await;
     assert_eq!(got.error(), (413, "too_large".into()));
     assert_eq!(api.backend.revision(), before, "nothing was proposed");
     assert_eq!(
-        api.post(&format!("{session}/batch"), json!({"ops": &many[1..]}))
-            .await
-            .status,
+        api.sync(&session, json!({"ops": &many[1..]})).await.status,
         200
     );
 }
@@ -293,7 +249,7 @@ async fn a_failed_write_says_whether_it_took_effect() {
         let names_leader = matches!(failure, Failure::NotLeader { .. });
         api.backend
             .configure(|overrides| overrides.failure = Some(failure));
-        let got = api.post("/v1/sessions/s-1/batch", json!({"ops": []})).await;
+        let got = api.open(json!({"gateway": "gw"})).await;
         assert_eq!(got.error(), (status, code.into()));
         let error = got.json()["error"].clone();
         assert_eq!(error["applied"], json!(applied));
@@ -552,10 +508,7 @@ async fn topics_and_everybody_are_pushed_to() {
         (404, "offline".into())
     );
     let join = json!({"ops": [{"op": "join", "topics": ["room:7"]}]});
-    assert_eq!(
-        api.post(&format!("{session}/batch"), join).await.status,
-        200
-    );
+    assert_eq!(api.sync(&session, join).await.status, 200);
     let got = push(
         "/v1/topics/room:7/push",
         json!({"data": 1, "devices": ["web"], "event": "e"}),

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use switchboard_deadline::Backoff;
 use switchboard_directory::limits::WEBHOOK_BEHIND_MAX;
 use switchboard_directory::{
     DeadLetter, Failing, FeedPlace, Revision, WebhookReport, trim_letters,
@@ -113,17 +114,14 @@ impl RetryPolicy {
     }
 
     fn pause(&self, attempts: u32, refused_while_up: u32) -> Duration {
-        let doublings = attempts.saturating_sub(1);
-        let factor = 1_u32.checked_shl(doublings).unwrap_or(u32::MAX);
-        let doubled = self.first.saturating_mul(factor);
-
         // Short pauses show soon whether a receiver that takes others refuses this one for good.
         let longest = if (1..BLOCKING_REFUSALS_MAX).contains(&refused_while_up) {
             PAUSE_MAX_WHILE_UP
         } else {
             self.longest
         };
-        random::jittered(doubled.min(longest).min(self.longest), JITTER)
+        let backoff = Backoff::new(self.first, longest.min(self.longest));
+        random::jittered(backoff.pause_after(attempts.saturating_sub(1)), JITTER)
     }
 }
 

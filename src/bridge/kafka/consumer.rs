@@ -20,7 +20,7 @@ use super::assignments::Assignments;
 use super::partitions::{Partition, Partitions};
 use super::patterns::{self, is_pattern};
 use super::{ANSWER_TIMEOUT, CHECK_EVERY, KafkaSettings, call_blocking, headers};
-use crate::backoff::Backoff;
+use crate::backoff::{self, BACKOFF};
 use crate::delivery::Deliveries;
 use crate::error::BrokerError;
 use crate::health::{Health, PartHealth};
@@ -37,7 +37,7 @@ const ERROR_FOR: Duration = Duration::from_secs(15);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Partition, and offset within it.
-pub(super) struct Place {
+pub(super) struct PartitionOffset {
     partition: Partition,
     offset: i64,
 }
@@ -75,7 +75,7 @@ fn create(
 pub(super) struct TopicReader {
     settings: KafkaSettings,
     partitions: Arc<Partitions>,
-    deliveries: Deliveries<Place>,
+    deliveries: Deliveries<PartitionOffset>,
     /// Client that has not been used yet.
     unused: Option<GroupConsumer>,
     /// Whether the ends of the partitions have yet to be noted as their starts.
@@ -87,7 +87,7 @@ pub(super) struct TopicReader {
 impl TopicReader {
     pub(super) fn new(
         settings: &KafkaSettings,
-        deliveries: Deliveries<Place>,
+        deliveries: Deliveries<PartitionOffset>,
         health: &Health,
     ) -> Result<Self, KafkaError> {
         // The operator's property overrides `from_start`. Its last value counts, as in the client.
@@ -113,7 +113,7 @@ impl TopicReader {
 
     /// Reads records until `stop`, settles them, and commits.
     pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), BrokerError> {
-        let mut backoff = Backoff::default();
+        let mut backoff = BACKOFF;
         while !stop.is_cancelled() {
             let another = || create(&self.settings, Arc::clone(&self.partitions));
             match self.unused.take().map_or_else(another, Ok) {
@@ -124,7 +124,7 @@ impl TopicReader {
                 }
                 Err(error) => self.brokers.fails(&error.to_string()),
             }
-            stop.run_until_cancelled(backoff.pause()).await;
+            stop.run_until_cancelled(backoff::pause(&mut backoff)).await;
         }
         Ok(())
     }
@@ -303,7 +303,7 @@ async fn check(consumer: &Arc<GroupConsumer>, topics: &[String], health: &PartHe
 async fn forward(
     consumer: &Arc<GroupConsumer>,
     group: &str,
-    deliveries: &mut Deliveries<Place>,
+    deliveries: &mut Deliveries<PartitionOffset>,
     health: &PartHealth,
     stop: &CancellationToken,
 ) {
@@ -337,7 +337,7 @@ async fn forward(
         let reads = has_room || is_paused.load(Ordering::Relaxed);
         let polls = reads && !is_stuck;
         tokio::select! {
-            Place { partition, offset } = deliveries.settled() => {
+            PartitionOffset { partition, offset } = deliveries.settled() => {
                 // Fails if the partition belongs to another bridge by now.
                 let _ = partitions.settle(&**consumer, &partition, offset);
             }
@@ -349,7 +349,7 @@ async fn forward(
                     let partition = Partition::new(record.topic(), record.partition());
                     let offset = record.offset();
                     if partitions.note_read(&partition, offset, record.timestamp().to_millis()) {
-                        deliveries.add(to_message(&record, group), Place { partition, offset });
+                        deliveries.add(to_message(&record, group), PartitionOffset { partition, offset });
                     }
                     error_until = None;
                 }

@@ -17,7 +17,7 @@ const MARKS_MAX: usize = 256;
 
 /// Place after `count` messages that follow a mark.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct BacklogPosition {
     pub(super) mark: String,
     pub(super) count: u64,
 }
@@ -150,10 +150,10 @@ impl Backlog {
     }
 
     /// Place before which all messages have an outcome.
-    pub(super) fn settled(&self) -> Option<Place> {
+    pub(super) fn settled(&self) -> Option<BacklogPosition> {
         let number = self.entries.keys().next().copied().unwrap_or(self.next);
         let start = self.starts.iter().rfind(|start| start.number <= number)?;
-        Some(Place {
+        Some(BacklogPosition {
             mark: start.mark.clone()?,
             count: number - start.number,
         })
@@ -161,7 +161,7 @@ impl Backlog {
 
     /// Removes the messages before a place that a reader has reported. A bridge that was frozen
     /// may still take itself for the reader.
-    pub(super) fn settle_before(&mut self, place: &Place) {
+    pub(super) fn settle_before(&mut self, place: &BacklogPosition) {
         let Some(at) = self
             .starts
             .iter()
@@ -176,13 +176,6 @@ impl Backlog {
             .get(at + 1)
             .map_or(self.next, |start| start.number);
         self.remove_before(end.min(self.starts[at].number.saturating_add(place.count)));
-    }
-
-    /// Removes all messages, because the bridge that pushes them reports no places.
-    pub(super) fn forget(&mut self) {
-        if !self.is_read {
-            self.remove_before(self.next);
-        }
     }
 
     fn remove_before(&mut self, end: u64) {
@@ -271,7 +264,7 @@ mod tests {
         let mut frozen = backlog(10, "a");
         frozen.take_over();
         frozen.add(message("x"));
-        frozen.settle_before(&Place {
+        frozen.settle_before(&BacklogPosition {
             mark: "a".into(),
             count: 1,
         });
@@ -286,7 +279,7 @@ mod tests {
         backlog.add(message("without a place"));
         backlog.mark(Some("b".into()));
         backlog.add(message("x"));
-        backlog.settle_before(&Place {
+        backlog.settle_before(&BacklogPosition {
             mark: "a".into(),
             count: 50,
         });
@@ -298,7 +291,7 @@ mod tests {
     fn a_full_backlog_says_how_many_messages_are_lost() {
         let mut backlog = backlog(3, "a");
         assert!((0..10).all(|_| backlog.add(message("x"))));
-        backlog.settle_before(&Place {
+        backlog.settle_before(&BacklogPosition {
             mark: "a".into(),
             count: 5,
         });

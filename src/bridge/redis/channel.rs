@@ -8,7 +8,7 @@ use redis::RedisResult;
 use switchboard_deadline::Deadline;
 use tokio_util::sync::CancellationToken;
 
-use super::backlog::Place;
+use super::backlog::BacklogPosition;
 use super::leases::LeaseEnd;
 use super::server::Connection;
 use super::subscription::Subscription;
@@ -129,7 +129,7 @@ impl Drop for ChannelReader {
 struct Reporter<'a> {
     subscription: &'a Subscription,
     connection: Option<Connection>,
-    reported: Option<Place>,
+    reported: Option<BacklogPosition>,
 }
 
 impl Reporter<'_> {

@@ -2,8 +2,7 @@
 --
 -- KEYS: all bridges with the ends of their leases; owners of the sources; bridges of these sources.
 -- ARGV: id of the bridge; its lease in ms, 0 to leave; then each source, and 1 if the bridge reads it.
--- Returns the fair number of sources for one bridge, the number of bridges that report no places in
--- channels, and the sources that this one owns.
+-- Returns the fair number of sources for one bridge, and the sources that this one owns.
 -- A bridge that leaves gets the number of those that stay.
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
@@ -38,8 +37,4 @@ while #own < share and #free > 0 do
   redis.call('HSET', KEYS[2], source, id)
   own[#own + 1] = source
 end
-local silent = 0
-for _, bridge in ipairs(redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', '+inf')) do
-  silent = silent + (bridge:sub(1, 6) == 'marks:' and 0 or 1)
-end
-return { share, silent, unpack(own) }
+return { share, unpack(own) }

@@ -11,7 +11,7 @@ use redis::{RedisResult, Value, cmd};
 use sha2::{Digest, Sha256};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::random;
-use switchboard_wire::bodies::hex;
+use switchboard_wire::http::hex;
 use tokio::time::Instant;
 
 use super::server::{Connection, RedisServer};
@@ -46,8 +46,6 @@ pub(super) struct SourceUse<'a> {
 pub(super) struct Share {
     pub(super) fair: usize,
     pub(super) own: Vec<String>,
-    /// Whether a bridge of an earlier build runs, which reports no places in channels.
-    pub(super) has_legacy_bridge: bool,
     /// End of the lease.
     until: Instant,
 }
@@ -56,7 +54,7 @@ pub(super) struct Share {
 pub(super) struct Leases {
     server: RedisServer,
     connection: Option<Connection>,
-    /// Random id of this bridge. Its prefix tells others that it reports its places in channels.
+    /// Random id of this bridge. Its prefix is part of the protocol between bridges.
     id: String,
     keys: [String; 3],
     pub(super) end: LeaseEnd,
@@ -92,7 +90,6 @@ impl Leases {
             Some(Value::Int(fair)) => usize::try_from(fair).unwrap_or(1),
             _ => 1,
         };
-        let has_legacy_bridge = parts.next() != Some(Value::Int(0));
         let own = parts
             .filter_map(|source| redis::from_redis_value(source).ok())
             .collect();
@@ -100,7 +97,6 @@ impl Leases {
         Ok(Share {
             fair,
             own,
-            has_legacy_bridge,
             until: began + LEASE,
         })
     }

@@ -276,7 +276,6 @@ async fn read_share(
         sources: BTreeMap::new(),
     };
 
-    let mut had_legacy_bridge = false;
     loop {
         let has_panicked = running.reap();
         gauge!("switchboard_bridge_sources")
@@ -287,13 +286,6 @@ async fn read_share(
             Ok(share) => {
                 running.abort_lost(&share);
                 leases.extend(&share);
-
-                if had_legacy_bridge || share.has_legacy_bridge {
-                    for subscription in subscriptions(sources) {
-                        subscription.backlog.lock().forget();
-                    }
-                }
-                had_legacy_bridge = share.has_legacy_bridge;
 
                 for (name, source) in sources.iter() {
                     let is_own = share.own.contains(name);

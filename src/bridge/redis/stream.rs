@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::group::{CONSUMER, Group};
 use super::server::{ANSWER_TIMEOUT, Connection, RedisServer};
-use crate::backoff::Backoff;
+use crate::backoff::{self, BACKOFF};
 use crate::delivery::Deliveries;
 use crate::error::explained;
 use crate::health::PartHealth;
@@ -37,7 +37,7 @@ struct Entry {
 }
 
 /// Entries of one read.
-struct Batch {
+struct EntryBatch {
     entries: Vec<Entry>,
     /// Whether the consumer gets them for the first time.
     are_new: bool,
@@ -75,19 +75,19 @@ pub(super) async fn run(
         settled: Vec::new(),
         confirmed: Vec::new(),
     };
-    let mut backoff = Backoff::default();
+    let mut backoff = BACKOFF;
 
     loop {
         let works = || {
             health.works();
-            backoff = Backoff::default();
+            backoff.reset();
         };
         match forward(&server, &group, &mut in_flight, works, &stop).await {
             Ok(()) => return,
             Err(error) => health.fails(&explained(&error)),
         }
 
-        let pause = backoff.pause();
+        let pause = backoff::pause(&mut backoff);
         tokio::pin!(pause);
         // Deliveries go on meanwhile.
         loop {
@@ -155,7 +155,7 @@ async fn forward(
 
 impl InFlight {
     /// Adds the entries of a read, except for pending ones that this reader has seen.
-    fn add_batch(&mut self, group: &Group, batch: Batch) {
+    fn add_batch(&mut self, group: &Group, batch: EntryBatch) {
         let mut confirmed = HashSet::new();
         for id in self.confirmed.drain(..) {
             if self.ids.remove(&id) {
@@ -196,7 +196,7 @@ impl Cursor {
     }
 
     /// Next entries in order: pending ones come first. Without any it returns after [`READ_FOR`].
-    async fn read(&mut self, group: &Group, connection: &Connection) -> RedisResult<Batch> {
+    async fn read(&mut self, group: &Group, connection: &Connection) -> RedisResult<EntryBatch> {
         if group.has_claimed.swap(false, Ordering::Relaxed) {
             *self = Self::start();
         }
@@ -235,7 +235,7 @@ impl Cursor {
             Some(last) if !are_new => Self::Pending(last.id.clone()),
             _ => Self::New,
         };
-        Ok(Batch { entries, are_new })
+        Ok(EntryBatch { entries, are_new })
     }
 }
 

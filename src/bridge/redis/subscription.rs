@@ -19,10 +19,10 @@ use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::random;
 use tokio::sync::Notify;
 
-use super::backlog::{Backlog, Place};
+use super::backlog::{Backlog, BacklogPosition};
 use super::glob;
 use super::server::{ANSWER_TIMEOUT, Connection, RedisServer, late};
-use crate::backoff::Backoff;
+use crate::backoff::{self, BACKOFF};
 use crate::delivery::{DeliveryLimits, Outcome};
 use crate::error::explained;
 use crate::health::PartHealth;
@@ -81,7 +81,7 @@ impl Subscription {
 
     /// Fills the backlog for ever.
     pub(super) async fn run(self: Arc<Self>, health: PartHealth) {
-        let mut backoff = Backoff::default();
+        let mut backoff = BACKOFF;
         loop {
             let subscribed = self.subscribe().await;
             self.attempted.notify_one();
@@ -89,7 +89,7 @@ impl Subscription {
             match subscribed {
                 Ok(channel) => {
                     health.works();
-                    backoff = Backoff::default();
+                    backoff.reset();
 
                     let error = self.receive(channel).await;
                     counter!("switchboard_bridge_interruptions_total").increment(1);
@@ -100,7 +100,7 @@ impl Subscription {
                 }
                 Err(error) => health.fails(&explained(&error)),
             }
-            backoff.pause().await;
+            backoff::pause(&mut backoff).await;
         }
     }
 
@@ -150,7 +150,7 @@ impl Subscription {
     pub(super) async fn report(
         &self,
         connection: &Connection,
-        Place { mark, count }: &Place,
+        BacklogPosition { mark, count }: &BacklogPosition,
     ) -> RedisResult<()> {
         connection
             .send::<Value>(
@@ -234,7 +234,7 @@ fn apply_control(backlog: &mut Backlog, text: &str) {
     match text.split(' ').collect::<Vec<_>>()[..] {
         ["mark", mark] => backlog.mark(Some(mark.to_owned())),
         ["settled", mark, count] => {
-            backlog.settle_before(&Place {
+            backlog.settle_before(&BacklogPosition {
                 mark: mark.to_owned(),
                 count: count.parse().unwrap_or(0),
             });

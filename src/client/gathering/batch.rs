@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{Item, NoAnswer, Response, Target};
+use crate::http_api::NoAnswerKind;
 
 /// Header `Retry-After` of the API, which a result in a batch lacks.
 const RETRY_AFTER_SECONDS: HeaderValue = HeaderValue::from_static("1");
@@ -65,10 +66,7 @@ pub(super) fn verdict(answer: Result<Response, NoAnswer>) -> Verdict {
         Ok(whole) if whole.status.is_success() => {
             let why =
                 "the answer to a batch can't be read; does the address belong to Switchboard?";
-            Verdict::Unreadable(NoAnswer {
-                why: why.to_owned(),
-                was_sent: true,
-            })
+            Verdict::Unreadable(NoAnswer::new(NoAnswerKind::Other, why))
         }
         Ok(whole) if whole.status == StatusCode::TOO_MANY_REQUESTS => Verdict::RateLimited,
         Ok(whole) if !whole.status.is_server_error() => Verdict::Refused,
@@ -77,31 +75,15 @@ pub(super) fn verdict(answer: Result<Response, NoAnswer>) -> Verdict {
 }
 
 #[derive(Deserialize)]
-struct Results<'a> {
-    #[serde(borrow)]
-    results: Vec<&'a RawValue>,
-}
-
-#[derive(Deserialize)]
 struct Head {
     status: u16,
-    index: Option<usize>,
+    index: usize,
 }
 
 /// Reads a line with the result of one push.
 pub(super) fn indexed_result(line: &Bytes) -> Option<(usize, Response)> {
     let head: Head = serde_json::from_slice(line).ok()?;
-    Some((head.index?, single(line.clone(), head.status)?))
-}
-
-/// Reads the results of all pushes, as a process of 0.4.0 sends them.
-pub(super) fn results(body: &Bytes) -> Option<Vec<Response>> {
-    let Results { results } = serde_json::from_slice(body).ok()?;
-    let read = |result: &RawValue| {
-        let head: Head = serde_json::from_str(result.get()).ok()?;
-        single(body.slice_ref(result.get().as_bytes()), head.status)
-    };
-    results.into_iter().map(read).collect()
+    Some((head.index, single(line.clone(), head.status)?))
 }
 
 /// Answer of the single route, from a result of a batch.

@@ -23,20 +23,20 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either, Shared, WeakShared, select};
 use hyper::header::HeaderValue;
-use hyper::{HeaderMap, StatusCode};
 use switchboard_deadline::Deadline;
 use switchboard_wire::http::Ack;
 use tokio::runtime::{self, Handle};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
+use crate::http_api::{NoAnswer, Response};
 use batch::Verdict;
-pub use results::ResultReader;
+pub(crate) use results::ResultReader;
 
 /// Route of a batch.
-pub const BATCH_PATH: &str = "/v1/push:batch";
+pub(crate) const BATCH_PATH: &str = "/v1/push:batch";
 
 /// Header `Accept` of a batch, which asks for each result as soon as it is known.
-pub const BATCH_ACCEPT: HeaderValue =
+pub(crate) const BATCH_ACCEPT: HeaderValue =
     HeaderValue::from_static("application/x-ndjson, application/json");
 
 /// Requests of a lane that hold further pushes back. Two callers never wait for each other, and 64
@@ -58,11 +58,11 @@ const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Time after which a batch without any result counts as stalled: half the timeout of a push.
 const STALL: Duration = Duration::from_secs(1);
 
-/// Time without batches after one has stalled. At a process of 0.4.0, or behind a proxy that
-/// buffers, a batch is as slow as its slowest push.
+/// Time without batches after one has stalled. Behind a proxy that buffers, a batch is as slow as
+/// its slowest push.
 const PAUSE_AFTER_STALL: Duration = Duration::from_secs(10);
 
-/// Time without batches after one was refused, as by an earlier release or a proxy.
+/// Time without batches after one was refused, as by a proxy.
 const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(60);
 
 /// Receiver of a push in a batch.
@@ -98,26 +98,6 @@ pub struct Item<'a> {
     pub waits: Waits,
 }
 
-/// Complete answer.
-#[derive(Debug, Clone)]
-pub struct Response {
-    /// Status.
-    pub status: StatusCode,
-    /// Headers.
-    pub headers: HeaderMap,
-    /// Body.
-    pub body: Bytes,
-}
-
-/// Reason for a missing answer.
-#[derive(Debug, Clone)]
-pub struct NoAnswer {
-    /// Text for people.
-    pub why: String,
-    /// Whether the API may have received the request.
-    pub was_sent: bool,
-}
-
 /// Result of one request to one API.
 #[derive(Debug, Clone)]
 pub struct Reply {
@@ -129,20 +109,20 @@ pub struct Reply {
 
 /// Way that a push takes.
 #[derive(Debug)]
-pub enum Route {
-    /// Nothing was pushed. The caller sends its own request, within [`Place::hold`].
-    Alone(Place),
+pub(crate) enum Route {
+    /// Nothing was pushed. The caller sends its own request, within [`LanePermit::hold`].
+    Alone(LanePermit),
     /// The push went in a batch. The reply is the one that its own route would have given.
     Gathered(Reply),
 }
 
 /// Place of a request in its lane. The default is no place.
 #[derive(Debug, Default)]
-pub struct Place(Option<OwnedSemaphorePermit>);
+pub(crate) struct LanePermit(Option<OwnedSemaphorePermit>);
 
-impl Place {
+impl LanePermit {
     /// Runs a request, and frees the place at its end or after `HOLD`.
-    pub async fn hold<T>(self, request: impl Future<Output = T>) -> T {
+    pub(crate) async fn hold<T>(self, request: impl Future<Output = T>) -> T {
         match self.0 {
             Some(permit) => if_slower(HOLD, request, || drop(permit)).await,
             None => request.await,
@@ -197,7 +177,7 @@ impl Item<'_> {
 
 /// Lanes of the pushes that have the same APIs, headers and query.
 #[derive(Default)]
-pub struct Gatherer {
+pub(crate) struct Gatherer {
     lanes: Mutex<HashMap<LaneKey, Arc<Lane>>>,
 }
 
@@ -213,13 +193,13 @@ impl Gatherer {
     /// the reader, and not into the reply.
     ///
     /// Dropping the future affects no other push. Before the batch leaves, it withdraws the push.
-    pub async fn route<S, F>(&self, item: Item<'_>, send: S) -> Route
+    pub(crate) async fn route<S, F>(&self, item: Item<'_>, send: S) -> Route
     where
         S: FnOnce(Bytes, ResultReader) -> F + Send + 'static,
         F: Future<Output = Reply> + Send + 'static,
     {
         let Some(kind) = item.kind() else {
-            return Route::Alone(Place::default());
+            return Route::Alone(LanePermit::default());
         };
 
         let lane = Arc::clone(locked(&self.lanes).entry(kind).or_default());
@@ -258,13 +238,13 @@ impl Default for Lane {
 
 #[derive(Default)]
 struct LaneState {
-    latest: Option<Batch>,
+    latest: Option<WaitingBatch>,
     /// End of the time in which all pushes go alone.
     pause: Option<Deadline>,
 }
 
 /// Batch that takes further pushes. The channel is closed when the batch has left.
-struct Batch {
+struct WaitingBatch {
     members: mpsc::Sender<Member>,
     bytes: usize,
     request: WeakShared<BoxFuture<'static, ()>>,
@@ -279,11 +259,11 @@ struct Member {
 }
 
 enum Entry {
-    Alone(Place),
+    Alone(LanePermit),
     InBatch(Shared<BoxFuture<'static, ()>>, oneshot::Receiver<Route>),
 }
 
-impl Batch {
+impl WaitingBatch {
     /// Adds a member and returns the request, or else gives the member back.
     fn admit(&mut self, member: Member) -> Result<Shared<BoxFuture<'static, ()>>, Member> {
         let bytes = self.bytes + member.json.len();
@@ -312,16 +292,17 @@ impl Lane {
     {
         // The semaphore is fair, so no place is free while a batch waits for one.
         if let Ok(permit) = Arc::clone(&self.places).try_acquire_owned() {
-            return Entry::Alone(Place(Some(permit)));
+            return Entry::Alone(LanePermit(Some(permit)));
         }
 
         let runtime = Handle::current().id();
         let mut state = locked(&self.state);
-        let is_foreign = |batch: &Batch| batch.runtime != runtime && !batch.members.is_closed();
+        let is_foreign =
+            |batch: &WaitingBatch| batch.runtime != runtime && !batch.members.is_closed();
         if state.pause.is_some_and(|end| !end.has_passed())
             || state.latest.as_ref().is_some_and(is_foreign)
         {
-            return Entry::Alone(Place::default());
+            return Entry::Alone(LanePermit::default());
         }
 
         let (caller, route) = oneshot::channel();
@@ -341,7 +322,7 @@ impl Lane {
         members.try_send(member).expect("a new channel has room");
         let request = Arc::clone(self).send_batch(waiting, send).boxed().shared();
         let weak = request.downgrade().expect("the request has not begun");
-        state.latest = Some(Batch {
+        state.latest = Some(WaitingBatch {
             members,
             bytes,
             request: weak,
@@ -362,7 +343,7 @@ impl Lane {
         let permit = Deadline::after(HOLD)
             .limit(Arc::clone(&self.places).acquire_owned())
             .await;
-        let place = Place(permit.ok().and_then(Result::ok));
+        let place = LanePermit(permit.ok().and_then(Result::ok));
 
         let mut members = Vec::new();
         // From here on, pushes begin the next batch.
@@ -403,7 +384,7 @@ impl Lane {
         let gathered = |answer| Route::Gathered(Reply { api, answer });
         for caller in callers {
             let route = match &verdict {
-                Verdict::Refused | Verdict::RateLimited => Route::Alone(Place::default()),
+                Verdict::Refused | Verdict::RateLimited => Route::Alone(LanePermit::default()),
                 Verdict::Failed(answer) => gathered(answer.clone()),
                 Verdict::Unreadable(lost) => gathered(Err(lost.clone())),
             };

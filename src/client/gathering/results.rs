@@ -7,12 +7,12 @@ use tokio::sync::oneshot;
 
 use super::{Reply, Response, Route, batch, locked};
 
-/// Maximum size of a line, in bytes. A process of 0.4.0 answers with one for all pushes.
+/// Maximum size of a line, in bytes. The result of a push to a topic can have many replies.
 const LINE_BYTES_MAX: usize = 64 << 20;
 
 /// Reader for the body of a successful answer to a batch. Clones share their state.
 #[derive(Debug, Clone)]
-pub struct ResultReader(Arc<Mutex<State>>);
+pub(crate) struct ResultReader(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
@@ -40,7 +40,7 @@ impl ResultReader {
     }
 
     /// Takes the next part of the body from the API with this number.
-    pub fn feed(&self, api: usize, part: &[u8]) {
+    pub(crate) fn feed(&self, api: usize, part: &[u8]) {
         let state = &mut *locked(&self.0);
         for piece in part.split_inclusive(|byte| *byte == b'\n') {
             if state.rest.len() < LINE_BYTES_MAX {
@@ -79,12 +79,6 @@ impl State {
         let line = self.rest.split().freeze();
         if let Some((index, result)) = batch::indexed_result(&line) {
             self.settle(index, api, result);
-        } else if let Some(all) = batch::results(&line)
-            && all.len() == self.callers.len()
-        {
-            for (index, result) in all.into_iter().enumerate() {
-                self.settle(index, api, result);
-            }
         }
     }
 

@@ -2,6 +2,7 @@
 
 use futures_util::future::{join, join_all};
 use futures_util::poll;
+use hyper::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use tokio::time::{Instant, advance};
 
@@ -64,12 +65,14 @@ impl Rig {
                 .clone();
             locked(&requests).push((began.elapsed(), items.len()));
             Deadline::after(latency).passed().await;
-            for item in &mut items {
+            let mut echo = String::new();
+            for (index, item) in items.iter_mut().enumerate() {
                 item["status"] = json!(200);
+                item["index"] = json!(index);
+                echo += &item.to_string();
+                echo.push('\n');
             }
-            let body: Bytes = text
-                .map_or_else(|| json!({ "results": items }).to_string(), str::to_owned)
-                .into();
+            let body: Bytes = text.map_or(echo, str::to_owned).into();
             let status = StatusCode::from_u16(status).unwrap();
             if status.is_success() {
                 for part in body.chunks(7) {
@@ -128,11 +131,11 @@ async fn a_lone_push_goes_at_once_and_concurrent_ones_get_their_own_results() {
         locked(&rig.requests)[1..],
         [(QUICK, 1), (QUICK, 1), (2 * QUICK, 18)]
     );
-    for (user, answer) in users.iter().zip(answers).skip(PLACES) {
+    for (index, (user, answer)) in users.iter().zip(answers).skip(PLACES).enumerate() {
         let echo: Value = serde_json::from_slice(&answer.unwrap().unwrap().body).unwrap();
         assert_eq!(
             echo,
-            json!({ "user": user, "idempotency_key": user, "data": 1, "status": 200 })
+            json!({ "user": user, "idempotency_key": user, "data": 1, "status": 200, "index": index })
         );
     }
 }
@@ -292,11 +295,7 @@ async fn a_batch_that_may_have_been_pushed_is_not_sent_again() {
             .iter()
             .all(|answer| answer.as_ref().unwrap().status == 502)
     );
-    for unreadable in [
-        "<html>",
-        r#"{"results":[{"status":200}]}"#,
-        r#"{"results":[{},{}]}"#,
-    ] {
+    for unreadable in ["<html>", r#"{"status":200}"#, r#"{"index":0}"#] {
         assert!(
             answers(200, unreadable)
                 .await
@@ -306,7 +305,8 @@ async fn a_batch_that_may_have_been_pushed_is_not_sent_again() {
     }
     let errors = answers(
         200,
-        r#"{"results":[{"error":{},"status":429},{"status":404,"error":{},"queued":1}]}"#,
+        r#"{"error":{},"status":429,"index":0}
+{"status":404,"error":{},"queued":1,"index":1}"#,
     )
     .await;
     let [limited, offline] = [0, 1].map(|n| errors[n].as_ref().unwrap());

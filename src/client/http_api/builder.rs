@@ -10,7 +10,7 @@ use rustls::{ClientConfig, RootCertStore};
 use super::connections::system_lookup;
 use super::endpoint::Endpoint;
 use super::requests::Apis;
-use super::{Client, Error};
+use super::{Client, Error, Transport};
 
 /// Default of [`ClientBuilder::wait_at_most`]. A change of the leader takes a fraction of it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,6 +26,7 @@ pub struct ClientBuilder {
     app: Option<String>,
     authorities: Vec<u8>,
     within: Option<Duration>,
+    transport: Option<Transport>,
 }
 
 impl std::fmt::Debug for ClientBuilder {
@@ -44,6 +45,7 @@ impl ClientBuilder {
             app: None,
             authorities: Vec::new(),
             within: None,
+            transport: None,
         }
         .or(addresses)
     }
@@ -68,7 +70,7 @@ impl ClientBuilder {
     }
 
     /// Selects the app of all requests. A key of an app needs no selection, and other keys need the
-    /// role `admin` for one. Workers exist only in the default app.
+    /// role `admin` for one.
     #[must_use]
     pub fn app(mut self, id: impl Into<String>) -> Self {
         self.app = Some(id.into());
@@ -89,6 +91,14 @@ impl ClientBuilder {
     #[must_use]
     pub fn wait_at_most(mut self, within: Duration) -> Self {
         self.within = Some(within);
+        self
+    }
+
+    /// Leaves the connections to the program, with its authorities and its proxy.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn transport(mut self, transport: Transport) -> Self {
+        self.transport = Some(transport);
         self
     }
 
@@ -122,13 +132,17 @@ impl ClientBuilder {
             return Err(Error::argument("the maximum wait for an answer is zero"));
         }
 
-        let is_encrypted = endpoints.iter().any(Endpoint::is_encrypted);
-        let tls = tls(&self.authorities, is_encrypted)
-            .map_err(|error| Error::argument(error.to_string()))?;
+        let apis = if let Some(transport) = &self.transport {
+            Apis::through(endpoints, transport)
+        } else {
+            let is_encrypted = endpoints.iter().any(Endpoint::is_encrypted);
+            let tls = tls(&self.authorities, is_encrypted)
+                .map_err(|error| Error::argument(error.to_string()))?;
+            Apis::new(endpoints, &tls, system_lookup)
+        };
 
-        let apis = Arc::new(Apis::new(endpoints, &tls, system_lookup));
         Ok(Client {
-            apis,
+            apis: Arc::new(apis),
             within,
             store_wait,
             freshness: Vec::new(),

@@ -16,11 +16,11 @@ pub struct Change {
     pub kind: ChangeKind,
     /// Time of the change, RFC 3339.
     pub at: String,
-    /// User, or name of a worker.
+    /// User, or an owned name.
     pub user: Option<String>,
     /// ID of the connection.
     pub connection: Option<String>,
-    /// Name of the gateway or worker.
+    /// Name of the gateway or server.
     pub gateway: Option<String>,
     /// Epoch of the gateway's session.
     pub epoch: Option<u64>,
@@ -63,10 +63,10 @@ pub enum ChangeKind {
     /// New metadata of a connection.
     #[serde(rename = "meta.changed")]
     MetaChanged,
-    /// Start of a gateway's or worker's session.
+    /// Start of a gateway's or server's session.
     #[serde(rename = "gateway.up")]
     GatewayUp,
-    /// End of a gateway's or worker's session.
+    /// End of a gateway's or server's session.
     #[serde(rename = "gateway.down")]
     GatewayDown,
     /// Start of a drain.

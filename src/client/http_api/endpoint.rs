@@ -1,6 +1,7 @@
 //! Address of one API, with its credentials.
 
 use std::fmt;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -15,6 +16,8 @@ pub(crate) struct Endpoint {
     /// `scheme://host:port`, with the path of a proxy if there is one.
     url: String,
     uri: Uri,
+    /// `host:port`.
+    address: Arc<str>,
     credentials: HeaderMap,
 }
 
@@ -61,7 +64,9 @@ impl Endpoint {
             ));
         };
 
+        let host = uri.host().unwrap_or_default();
         Ok(Self {
+            address: format!("{host}:{}", port_of(&uri)).into(),
             url,
             uri,
             credentials: credentials(proxy, key)?,
@@ -83,10 +88,15 @@ impl Endpoint {
     }
 
     /// Host and port.
+    #[cfg(any(feature = "registry", test))]
     pub(crate) fn host(&self) -> (&str, u16) {
         let host = self.uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let default_port = if self.is_encrypted() { 443 } else { 80 };
-        (host, self.uri.port_u16().unwrap_or(default_port))
+        (host, port_of(&self.uri))
+    }
+
+    /// `host:port`, for messages.
+    pub(super) fn address(&self) -> Arc<str> {
+        Arc::clone(&self.address)
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
@@ -103,6 +113,12 @@ impl Endpoint {
             .parse()
             .map_err(|error| format!("{path:?} is no path: {error}"))
     }
+}
+
+fn port_of(uri: &Uri) -> u16 {
+    let is_encrypted = uri.scheme_str() == Some("https");
+    uri.port_u16()
+        .unwrap_or(if is_encrypted { 443 } else { 80 })
 }
 
 /// Headers with the credentials for a proxy, and with the key of the service.

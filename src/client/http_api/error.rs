@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use hyper::header::RETRY_AFTER;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-use crate::gathering::Response;
+use super::Response;
 use switchboard_wire::http::{Applied, ErrorBody, ErrorCode, ErrorDetail};
 
 /// Maximum length of a foreign answer in an error message, in characters.
@@ -67,13 +67,21 @@ impl Error {
 
     /// Error of an argument that can't be sent.
     pub(crate) fn argument(message: impl Into<String>) -> Self {
-        let error = detail(ErrorCode::BadRequest, message.into());
+        let error = ErrorDetail::new(ErrorCode::BadRequest, message);
         Self::Refused {
             status: 0,
-            body: Box::new(ErrorBody {
-                error,
-                more: Map::new(),
-            }),
+            body: Box::new(error.into()),
+        }
+    }
+
+    /// Error of an operation in a request that has succeeded as a whole.
+    #[cfg(feature = "registry")]
+    pub(crate) fn of_operation(code: ErrorCode, message: String, is_temporary: bool) -> Self {
+        let mut error = ErrorDetail::new(code, message);
+        error.temporary = is_temporary;
+        Self::Refused {
+            status: StatusCode::OK.as_u16(),
+            body: Box::new(error.into()),
         }
     }
 
@@ -91,10 +99,8 @@ impl Error {
 
     /// Error of an answer without success. `is_write` says whether the request can change state.
     pub(crate) fn of_answer(api: &str, answer: &Response, is_write: bool) -> Self {
-        let ErrorBody { error, more } = match serde_json::from_slice(&answer.body) {
-            Ok(body) => body,
-            Err(_) => foreign(answer),
-        };
+        let body = serde_json::from_slice(&answer.body).unwrap_or_else(|_| foreign(answer));
+        let ErrorBody { error, more, .. } = &body;
 
         let seconds = answer
             .headers
@@ -120,7 +126,7 @@ impl Error {
             },
             _ => Self::Refused {
                 status: answer.status.as_u16(),
-                body: Box::new(ErrorBody { error, more }),
+                body: Box::new(body),
             },
         }
     }
@@ -132,17 +138,6 @@ fn is_transient(code: ErrorCode) -> bool {
         code,
         ErrorCode::Unavailable | ErrorCode::Timeout | ErrorCode::RateLimited
     )
-}
-
-fn detail(code: ErrorCode, message: String) -> ErrorDetail {
-    ErrorDetail {
-        code,
-        message,
-        temporary: false,
-        applied: None,
-        leader: None,
-        owner: None,
-    }
 }
 
 /// Error of an answer that is not in the format of the API: from a proxy, from a later release with
@@ -171,15 +166,10 @@ fn foreign(answer: &Response) -> ErrorBody {
         _ if status.is_server_error() => ErrorCode::Timeout,
         _ => ErrorCode::BadRequest,
     };
-    let temporary = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
 
-    ErrorBody {
-        error: ErrorDetail {
-            temporary,
-            ..detail(code, message)
-        },
-        more: Map::new(),
-    }
+    let mut error = ErrorDetail::new(code, message);
+    error.temporary = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+    error.into()
 }
 
 #[cfg(test)]

@@ -81,10 +81,11 @@ impl Client {
 
 /// Filter for connections. An empty one lists all.
 #[derive(Debug, Clone, Default)]
+#[non_exhaustive]
 pub struct ConnectionFilter {
     /// Only connections of this user.
     pub user: Option<String>,
-    /// Only connections of this gateway or worker.
+    /// Only connections of this gateway or server.
     pub gateway: Option<String>,
     /// Only connections of this device.
     pub device: Option<String>,

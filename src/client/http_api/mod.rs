@@ -1,5 +1,6 @@
 //! Client of the HTTP API, for services.
 
+mod answers;
 mod builder;
 mod calls;
 mod change;
@@ -11,6 +12,7 @@ mod lookups;
 mod members;
 mod messages;
 mod push;
+mod raw;
 mod requests;
 mod watch;
 
@@ -23,6 +25,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+pub use answers::{AnswerStream, NoAnswer, NoAnswerKind, OpenAnswer, Response, WATCH_SILENCE_MAX};
 pub use builder::ClientBuilder;
 pub use calls::{Answer, Call, CallError};
 pub use change::{Change, ChangeKind};
@@ -31,17 +34,16 @@ pub use lookups::{ConnectionFilter, ConnectionPages};
 pub use members::{UserTopic, UserTopics};
 pub use messages::MessagePages;
 pub use push::{Checked, Push, ReplyErrors, Stored, StoredForUser, To};
+pub use raw::{RawClient, Transport};
+pub use requests::ApiRequest;
 pub use watch::{Watch, WatchItem};
 
 #[cfg(feature = "registry")]
 pub(crate) use builder::tls as tls_config;
-#[cfg(feature = "registry")]
-pub(crate) use push::ExtraFields;
-pub(crate) use requests::ApiRequest;
 use requests::Apis;
 
 pub(crate) use crate::apis::{encoded, query};
-use crate::gathering::{Gatherer, Response};
+use crate::gathering::Gatherer;
 
 /// Client of a cluster. Clones are cheap and share their connections.
 ///
@@ -149,11 +151,13 @@ impl Client {
         }
     }
 
+    #[cfg(feature = "registry")]
     pub(crate) fn apis(&self) -> &Apis {
         &self.apis
     }
 
     /// Maximum wait for an answer.
+    #[cfg(feature = "registry")]
     pub(crate) fn within(&self) -> Duration {
         self.within
     }

@@ -9,15 +9,15 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::ACCEPT;
 use hyper::{HeaderMap, Method};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::value::to_raw_value;
 
 use super::{ApiRequest, Client, Error, Response, encoded, header, json, read};
 use crate::gathering::{BATCH_ACCEPT, BATCH_PATH, Item, Route, Target, Waits};
 use crate::random;
-use switchboard_wire::http::storing::{PushBody, UsersPushBody};
-use switchboard_wire::http::{Ack, PushAnswer, ReplyError, UserPushed, UsersPushAnswer};
+use switchboard_wire::http::{
+    Ack, PushAnswer, PushBody, ReplyError, UserPushed, UsersPushAnswer, UsersPushBody,
+};
 
 /// Path of a push to a list of users.
 const TO_USERS: &str = "/v1/users:push";
@@ -26,9 +26,9 @@ const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 /// Receivers of a push.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum To<'a> {
-    /// All connections of a user. A [`Worker`](crate::Worker) gets messages for its names in this
-    /// way.
+    /// All connections of a user. The owner of a name gets its messages in this way.
     User(&'a str),
     /// One connection.
     Connection(&'a str),
@@ -279,6 +279,46 @@ pub struct Checked<A> {
     pub reply_errors: ReplyErrors,
 }
 
+impl From<PushAnswer> for Checked<PushAnswer> {
+    fn from(answer: PushAnswer) -> Self {
+        let connections = answer
+            .results
+            .iter()
+            .filter_map(|result| Some((result.connection.clone(), result.reply_error?)));
+        let reply_errors = ReplyErrors {
+            count: answer.reply_errors,
+            connections: connections.collect(),
+            users: BTreeMap::new(),
+        };
+
+        Self {
+            is_stale: answer.stale,
+            reply_errors,
+            answer,
+        }
+    }
+}
+
+impl From<UsersPushAnswer> for Checked<UsersPushAnswer> {
+    fn from(answer: UsersPushAnswer) -> Self {
+        let mut reply_errors = ReplyErrors::default();
+        for result in &answer.results {
+            if result.reply_errors > 0 {
+                reply_errors.count += result.reply_errors;
+                reply_errors
+                    .users
+                    .insert(result.user.clone(), result.reply_errors);
+            }
+        }
+
+        Self {
+            is_stale: answer.stale,
+            reply_errors,
+            answer,
+        }
+    }
+}
+
 /// Receivers that have acknowledged a message, and whose reply is lacking.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -308,7 +348,7 @@ pub struct Stored {
 }
 
 /// Result of a stored push for one of many users.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoredForUser {
     /// Position of the message in the user's inbox. If `None`, the outcome says why.
@@ -316,91 +356,15 @@ pub struct StoredForUser {
     /// Whether the user was offline, which is exact; `None` if that is unknown.
     pub offline: Option<bool>,
     /// Number of connections that have acknowledged the message, and whose reply is lacking.
-    #[serde(default)]
     pub reply_errors: u64,
     /// ID of the message, the same for all users.
-    #[serde(skip)]
     pub id: String,
     /// Revision at which the receivers were looked up, the same for all users.
-    #[serde(skip)]
     pub revision: u64,
     /// The cluster had no majority, so the push may have missed new clients.
-    #[serde(skip)]
     pub is_stale: bool,
     /// User and outcome.
-    #[serde(flatten)]
     pub result: UserPushed,
-}
-
-#[derive(Deserialize)]
-struct StoredForUsers {
-    id: String,
-    revision: u64,
-    #[serde(default)]
-    stale: bool,
-    results: Vec<StoredForUser>,
-}
-
-impl StoredForUsers {
-    fn into_results(mut self) -> Vec<StoredForUser> {
-        for result in &mut self.results {
-            result.id.clone_from(&self.id);
-            result.revision = self.revision;
-            result.is_stale = self.stale;
-        }
-        self.results
-    }
-}
-
-/// Fields of an answer that [`PushAnswer`] has no place for.
-#[derive(Deserialize)]
-pub(crate) struct ExtraFields {
-    #[serde(default)]
-    stale: bool,
-    position: Option<String>,
-    offline: Option<bool>,
-    #[serde(default)]
-    reply_errors: u64,
-    results: Vec<ExtraResultFields>,
-}
-
-/// Such fields of the result for one connection or user.
-#[derive(Deserialize)]
-struct ExtraResultFields {
-    #[serde(alias = "user")]
-    connection: String,
-    reply_error: Option<ReplyError>,
-    #[serde(default)]
-    reply_errors: u64,
-}
-
-impl ExtraFields {
-    pub(crate) fn beside<A>(&self, answer: A) -> Checked<A> {
-        Checked {
-            answer,
-            is_stale: self.stale,
-            reply_errors: self.reply_errors(),
-        }
-    }
-
-    fn reply_errors(&self) -> ReplyErrors {
-        let mut errors = ReplyErrors {
-            count: self.reply_errors,
-            ..ReplyErrors::default()
-        };
-
-        for result in &self.results {
-            let name = &result.connection;
-            if let Some(error) = result.reply_error {
-                errors.connections.insert(name.clone(), error);
-            }
-            if result.reply_errors > 0 {
-                errors.users.insert(name.clone(), result.reply_errors);
-            }
-            errors.count += result.reply_errors;
-        }
-        errors
-    }
 }
 
 impl Client {
@@ -412,7 +376,7 @@ impl Client {
     /// push that reached only some receivers, or none that is connected, is no error:
     /// [`PushAnswer::outcome`] tells.
     pub async fn push(&self, to: To<'_>, push: &Push) -> Result<PushAnswer, Error> {
-        Ok(self.push_checked(to, push).await?.answer)
+        self.post_to(to, push).await
     }
 
     /// Like [`push`](Self::push), and tells whether new clients may have been missed, and which
@@ -425,7 +389,7 @@ impl Client {
         to: To<'_>,
         push: &Push,
     ) -> Result<Checked<PushAnswer>, Error> {
-        self.post_to(to, push).await?.checked()
+        Ok(self.push(to, push).await?.into())
     }
 
     /// Stores a message for a user or a topic, and pushes it. An offline user is no error here.
@@ -435,22 +399,21 @@ impl Client {
     /// for the others.
     pub async fn push_stored(&self, to: To<'_>, push: &Push) -> Result<Stored, Error> {
         let push = push.clone().store(true);
-        let exchange = self.post_to(to, &push).await?;
+        let Checked {
+            answer,
+            is_stale,
+            reply_errors,
+        } = self.push_checked(to, &push).await?;
 
-        let extra: ExtraFields = exchange.read()?;
-        let reply_errors = extra.reply_errors();
-        let why = || {
-            String::from("the message was pushed but not stored: the API is of an earlier release")
+        let Some(position) = answer.position.clone() else {
+            let why = String::from("the answer to a stored push has no position");
+            return Err(Error::Unknown { why });
         };
-        let position = extra
-            .position
-            .ok_or_else(|| Error::Unknown { why: why() })?;
-
         Ok(Stored {
             position,
-            offline: extra.offline,
-            answer: exchange.read()?,
-            is_stale: extra.stale,
+            offline: answer.offline,
+            answer,
+            is_stale,
             reply_errors,
         })
     }
@@ -465,8 +428,18 @@ impl Client {
         push: &Push,
     ) -> Result<Vec<StoredForUser>, Error> {
         let push = push.clone().store(true);
-        let exchange = self.post_to_users(users, &push).await?;
-        Ok(exchange.read::<StoredForUsers>()?.into_results())
+        let answer = self.push_to_users(users, &push).await?;
+
+        let results = answer.results.into_iter().map(|result| StoredForUser {
+            position: result.position.clone(),
+            offline: result.offline,
+            reply_errors: result.reply_errors,
+            id: answer.id.clone(),
+            revision: answer.revision,
+            is_stale: answer.stale,
+            result,
+        });
+        Ok(results.collect())
     }
 
     /// Pushes one message to up to 10,000 users. The answer has a result for each of them.
@@ -478,7 +451,8 @@ impl Client {
         users: &[U],
         push: &Push,
     ) -> Result<UsersPushAnswer, Error> {
-        Ok(self.push_to_users_checked(users, push).await?.answer)
+        let call = self.push_call(TO_USERS, push, &push.for_users(users)?)?;
+        self.ask(&call).await
     }
 
     /// Like [`push_to_users`](Self::push_to_users), and tells whether new clients may have been
@@ -491,20 +465,10 @@ impl Client {
         users: &[U],
         push: &Push,
     ) -> Result<Checked<UsersPushAnswer>, Error> {
-        self.post_to_users(users, push).await?.checked()
+        Ok(self.push_to_users(users, push).await?.into())
     }
 
-    async fn post_to_users<U: AsRef<str>>(
-        &self,
-        users: &[U],
-        push: &Push,
-    ) -> Result<Exchange, Error> {
-        let call = self.push_call(TO_USERS, push, &push.for_users(users)?)?;
-        let response = self.apis.send(&call).await?;
-        Ok(Exchange { call, response })
-    }
-
-    async fn post_to(&self, to: To<'_>, push: &Push) -> Result<Exchange, Error> {
+    async fn post_to(&self, to: To<'_>, push: &Push) -> Result<PushAnswer, Error> {
         let call = self.push_call(&to.path(push)?, push, &push.body)?;
         let response = match push.target_in_batch(to) {
             Some(target) => {
@@ -516,7 +480,7 @@ impl Client {
             }
             None => self.apis.send(&call).await?,
         };
-        Ok(Exchange { call, response })
+        read(&call, &response)
     }
 
     /// Sends the request of a push. Its first attempt may be part of a batch.
@@ -530,6 +494,20 @@ impl Client {
         let idempotency_key =
             key.map(|key| str::from_utf8(key.as_bytes()).expect("the header was made of a text"));
 
+        let item = Item {
+            target,
+            body: &call.body,
+            idempotency_key,
+            waits,
+        };
+        match self.route(call, item).await {
+            Route::Alone(place) => place.hold(pin!(self.apis.send(call))).await,
+            Route::Gathered(reply) => self.apis.resume(call, reply).await,
+        }
+    }
+
+    /// Makes the first attempt of a push in a batch, or leaves it to the caller.
+    pub(super) async fn route(&self, call: &ApiRequest, item: Item<'_>) -> Route {
         // All pushes of a batch have the same time limits.
         let ApiRequest {
             within,
@@ -552,16 +530,7 @@ impl Client {
             apis.send_batch(&batch, &reader).await
         };
 
-        let item = Item {
-            target,
-            body: &call.body,
-            idempotency_key,
-            waits,
-        };
-        match self.gatherer.route(item, send).await {
-            Route::Alone(place) => place.hold(pin!(self.apis.send(call))).await,
-            Route::Gathered(reply) => self.apis.resume(call, reply).await,
-        }
+        self.gatherer.route(item, send).await
     }
 
     fn push_call(
@@ -589,23 +558,6 @@ impl Client {
             is_repeatable: headers.contains_key(IDEMPOTENCY_KEY),
             headers,
         })
-    }
-}
-
-/// Request of a push with its successful answer.
-struct Exchange {
-    call: ApiRequest,
-    response: Response,
-}
-
-impl Exchange {
-    fn read<A: DeserializeOwned>(&self) -> Result<A, Error> {
-        read(&self.call, &self.response)
-    }
-
-    fn checked<A: DeserializeOwned>(&self) -> Result<Checked<A>, Error> {
-        let extra: ExtraFields = self.read()?;
-        Ok(extra.beside(self.read()?))
     }
 }
 

@@ -5,63 +5,66 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::body::Incoming;
+use bytes::Bytes;
+use http_body_util::Full;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use hyper::{HeaderMap, Method, Request, StatusCode};
-use hyper_util::client::legacy::Error as PoolError;
 use rustls::ClientConfig;
-use switchboard_deadline::{Deadline, DeadlineExceeded};
+use switchboard_deadline::Deadline;
 
-use super::Error;
 use super::connections::{Connections, Lookup};
 use super::endpoint::Endpoint;
+use super::{
+    AnswerStream, Error, NoAnswer, NoAnswerKind, OpenAnswer, Response, Transport, WATCH_SILENCE_MAX,
+};
 use crate::apis::Failover;
-use crate::gathering::{NoAnswer, Reply, Response, ResultReader};
-
-/// Maximum size of an answer, in bytes. The largest one is a look-up of 10,000 users.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
-
-/// Maximum size of an error, in bytes.
-const ERROR_BYTES_MAX: usize = 64 << 10;
-
-/// Maximum length of a line in a stream, in bytes.
-const LINE_BYTES_MAX: usize = 1 << 20;
-
-/// Maximum silence of a stream, which has a line at least every 10 s.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
+use crate::gathering::{Reply, ResultReader};
 
 const SENDER: &str = concat!("switchboard-client/", env!("CARGO_PKG_VERSION"));
 
-const NDJSON: &str = "application/x-ndjson";
+const NDJSON: HeaderValue = HeaderValue::from_static("application/x-ndjson");
 
 /// Request to any API of the cluster.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ApiRequest {
-    pub(crate) method: Method,
+pub struct ApiRequest {
+    /// Method.
+    pub method: Method,
     /// Path with its query.
-    pub(crate) path: String,
-    /// JSON, or nothing.
-    pub(crate) body: Bytes,
-    pub(crate) headers: HeaderMap,
+    pub path: String,
+    /// JSON unless the headers name another type, or nothing.
+    pub body: Bytes,
+    /// Headers other than the credentials.
+    pub headers: HeaderMap,
     /// Maximum wait for each API.
-    pub(crate) within: Duration,
+    pub within: Duration,
     /// Further wait for an API after which no other one is asked.
-    pub(crate) extra_wait: Duration,
+    pub extra_wait: Duration,
     /// Whether a repetition has no further effect, so that a lost answer is no reason to stop.
-    pub(crate) is_repeatable: bool,
+    pub is_repeatable: bool,
 }
 
 impl ApiRequest {
     /// `GET` of a path.
-    pub(crate) fn get(path: String, within: Duration) -> Self {
+    pub fn get(path: String, within: Duration) -> Self {
         Self {
             path,
             within,
             is_repeatable: true,
             ..Self::default()
         }
+    }
+
+    /// `GET` of a stream of lines. `within` limits the wait for its head.
+    pub fn lines(path: String, within: Duration) -> Self {
+        Self {
+            headers: HeaderMap::from_iter([(ACCEPT, NDJSON)]),
+            ..Self::get(path, within)
+        }
+    }
+
+    /// Whether the request may be sent again after this failure.
+    pub(super) fn may_follow(&self, failure: &NoAnswer) -> bool {
+        self.is_repeatable || !failure.was_sent
     }
 
     /// Maximum wait for an attempt while this number of APIs is left.
@@ -79,20 +82,21 @@ impl ApiRequest {
         self.method != Method::GET
     }
 
-    fn to_http(&self, endpoint: &Endpoint) -> Result<Request<Full<Bytes>>, NoAnswer> {
-        let mut request = Request::new(Full::new(self.body.clone()));
+    fn to_http(&self, endpoint: &Endpoint) -> Result<Request<Bytes>, NoAnswer> {
+        let mut request = Request::new(self.body.clone());
         *request.method_mut() = self.method.clone();
-        *request.uri_mut() = endpoint.uri(&self.path).map_err(|why| NoAnswer {
-            why,
-            was_sent: false,
-        })?;
+        *request.uri_mut() = endpoint
+            .uri(&self.path)
+            .map_err(|why| NoAnswer::new(NoAnswerKind::Url, why))?;
 
         let headers = request.headers_mut();
         headers.clone_from(&self.headers);
         headers.extend(endpoint.credentials().clone());
         headers.insert(USER_AGENT, HeaderValue::from_static(SENDER));
         if !self.body.is_empty() {
-            headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+            headers
+                .entry(CONTENT_TYPE)
+                .or_insert(HeaderValue::from_static("application/json"));
         }
         Ok(request)
     }
@@ -111,28 +115,18 @@ struct RetryableFailure {
     may_have_applied: bool,
 }
 
-/// Answer whose body is still unread.
-struct OpenAnswer<'a> {
-    endpoint: &'a Endpoint,
-    answer: hyper::Response<Incoming>,
-    deadline: Deadline,
+/// API, and the way to it.
+pub(super) struct Api {
+    pub(super) endpoint: Endpoint,
+    way: Way,
 }
 
-/// Reason why the body of an answer is incomplete.
-#[derive(Debug, thiserror::Error)]
-enum BodyError {
-    #[error("the answer did not arrive in time")]
-    Late(#[from] DeadlineExceeded),
-    #[error("the answer is longer than {0} bytes")]
-    TooLong(usize),
-    #[error("the connection broke: {0}")]
-    Broken(#[source] Box<dyn std::error::Error + Send + Sync>),
-}
-
-/// API with its connections.
-struct Api {
-    endpoint: Endpoint,
-    connections: Connections,
+/// Way of requests to an API.
+enum Way {
+    /// Connections of the SDK, to each address of the name.
+    Direct(Connections),
+    /// Connections of the program.
+    Through(Transport),
 }
 
 impl fmt::Debug for Api {
@@ -142,65 +136,88 @@ impl fmt::Debug for Api {
 }
 
 impl Api {
+    /// Sends a request, and waits for the head of its answer.
+    pub(super) async fn ask(
+        &self,
+        call: &ApiRequest,
+        within: Duration,
+    ) -> Result<OpenAnswer, NoAnswer> {
+        match &self.way {
+            Way::Direct(connections) => self.ask_each_address(connections, call, within).await,
+            Way::Through(transport) => {
+                let deadline = Deadline::after(within);
+                let answer = transport(call.to_http(&self.endpoint)?, within).await?;
+                Ok(OpenAnswer::new(
+                    answer,
+                    self.endpoint.address(),
+                    within,
+                    deadline,
+                ))
+            }
+        }
+    }
+
     /// Sends a request to one address of the name after another, until one of them answers.
-    async fn ask(&self, call: &ApiRequest, within: Duration) -> Result<OpenAnswer<'_>, NoAnswer> {
+    async fn ask_each_address(
+        &self,
+        connections: &Connections,
+        call: &ApiRequest,
+        within: Duration,
+    ) -> Result<OpenAnswer, NoAnswer> {
         let mut attempts = 0;
         let mut was_sent = false;
         loop {
-            let turn = self.connections.turn();
-            let missing = match self.ask_at(turn, call, within).await {
+            let turn = connections.turn();
+            let mut missing = match self.ask_address(connections, turn, call, within).await {
                 Ok(open) => {
-                    let status = open.answer.status();
+                    let status = open.status;
                     if status == StatusCode::SERVICE_UNAVAILABLE {
-                        self.connections.avoid(turn);
+                        connections.avoid(turn);
                     }
 
                     // A lost request may have taken effect before this refusal.
                     if was_sent && call.is_write() && !status.is_success() {
-                        let why = format!("no answer from one address, and {status} from the next");
-                        return Err(NoAnswer { why, was_sent });
+                        let name = self.endpoint.address();
+                        let why = format!(
+                            "no answer from one address of {name}, and {status} from the next"
+                        );
+                        return Err(NoAnswer::new(NoAnswerKind::Other, why));
                     }
                     return Ok(open);
                 }
                 Err(missing) => missing,
             };
-            self.connections.avoid(turn);
+            connections.avoid(turn);
 
             attempts += 1;
             was_sent |= missing.was_sent;
-            let may_repeat = call.is_repeatable || !was_sent;
-            if !may_repeat || attempts >= self.connections.address_count() {
-                return Err(NoAnswer {
-                    was_sent,
-                    ..missing
-                });
+            missing.was_sent = was_sent;
+            if !call.may_follow(&missing) || attempts >= connections.address_count() {
+                return Err(missing);
             }
         }
     }
 
-    async fn ask_at(
+    async fn ask_address(
         &self,
+        connections: &Connections,
         turn: usize,
         call: &ApiRequest,
         within: Duration,
-    ) -> Result<OpenAnswer<'_>, NoAnswer> {
-        let request = call.to_http(&self.endpoint)?;
+    ) -> Result<OpenAnswer, NoAnswer> {
+        let request = call.to_http(&self.endpoint)?.map(Full::new);
+        let address = self.endpoint.address();
         let deadline = Deadline::after(within);
 
-        match deadline.limit(self.connections.send(turn, request)).await {
-            Ok(Ok(answer)) => Ok(OpenAnswer {
-                endpoint: &self.endpoint,
-                answer,
-                deadline,
-            }),
-            Ok(Err(error)) => Err(NoAnswer {
-                why: cause(&error),
-                was_sent: !error.is_connect(),
-            }),
-            Err(_) => Err(NoAnswer {
-                why: format!("no answer within {within:?}"),
-                was_sent: true,
-            }),
+        match deadline.limit(connections.send(turn, request)).await {
+            Ok(Ok(answer)) => Ok(OpenAnswer::new(answer, address, within, deadline)),
+            Ok(Err(error)) if error.is_connect() => {
+                let why = format!("can't connect to {address}: {}", cause(&error));
+                let address = address.to_string();
+                Err(NoAnswer::new(NoAnswerKind::Connect { address }, why))
+            }
+            Ok(Err(error)) => Err(NoAnswer::broken(&address, cause(&error))),
+            Err(_) => Err(NoAnswer::late(&address, within)),
         }
     }
 }
@@ -209,14 +226,24 @@ impl Api {
 #[derive(Debug)]
 pub(crate) struct Apis {
     /// The next request begins at the API that answered last.
-    endpoints: Failover<Api>,
+    pub(super) endpoints: Failover<Api>,
 }
 
 impl Apis {
     pub(super) fn new(endpoints: Vec<Endpoint>, tls: &Arc<ClientConfig>, lookup: Lookup) -> Self {
+        Self::with(endpoints, || {
+            Way::Direct(Connections::new(Arc::clone(tls), lookup))
+        })
+    }
+
+    pub(super) fn through(endpoints: Vec<Endpoint>, transport: &Transport) -> Self {
+        Self::with(endpoints, || Way::Through(Arc::clone(transport)))
+    }
+
+    fn with(endpoints: Vec<Endpoint>, way: impl Fn() -> Way) -> Self {
         let apis = endpoints.into_iter().map(|endpoint| Api {
             endpoint,
-            connections: Connections::new(Arc::clone(tls), lookup),
+            way: way(),
         });
         Self {
             endpoints: Failover::new(apis.collect()),
@@ -224,6 +251,7 @@ impl Apis {
     }
 
     /// URL of the API that answered last.
+    #[cfg(feature = "registry")]
     pub(crate) fn latest(&self) -> &Endpoint {
         &self.endpoints.at(self.endpoints.first()).endpoint
     }
@@ -255,26 +283,21 @@ impl Apis {
         Ok(response)
     }
 
-    async fn attempt(&self, api: usize, call: &ApiRequest, reader: Option<&ResultReader>) -> Reply {
+    /// Makes one attempt at one API. With a reader, the body of a success goes there.
+    pub(super) async fn attempt(
+        &self,
+        api: usize,
+        call: &ApiRequest,
+        reader: Option<&ResultReader>,
+    ) -> Reply {
         let within = call.wait(self.endpoints.all().len());
 
-        let answer = match self.endpoints.at(api).ask(call, within).await {
-            Ok(OpenAnswer {
-                answer, deadline, ..
-            }) => {
-                let read = if !answer.status().is_success() {
-                    read_all(answer, ERROR_BYTES_MAX, deadline).await
-                } else if let Some(reader) = reader {
-                    read_parts(answer, deadline, |part| reader.feed(api, part)).await
-                } else {
-                    read_all(answer, ANSWER_BYTES_MAX, deadline).await
-                };
-                read.map_err(|error| NoAnswer {
-                    why: error.to_string(),
-                    was_sent: true,
-                })
+        let answer = match (self.endpoints.at(api).ask(call, within).await, reader) {
+            (Ok(open), Some(reader)) if open.status.is_success() => {
+                open.read_parts(|part| reader.feed(api, part)).await
             }
-            Err(missing) => Err(missing),
+            (Ok(open), _) => open.read().await,
+            (Err(missing), _) => Err(missing),
         };
         Reply { api, answer }
     }
@@ -304,7 +327,7 @@ impl Apis {
                 &answer,
                 request.is_write(),
             )),
-            Err(missing) => Err(unanswered(endpoint, request, &missing)),
+            Err(missing) => Err(unanswered(request, missing)),
         }
     }
 
@@ -313,27 +336,18 @@ impl Apis {
         call: &ApiRequest,
         failed: Option<FirstAttempt>,
     ) -> Result<Response, Error> {
-        let OpenAnswer {
-            endpoint,
-            answer,
-            deadline,
-        } = self.open(call, failed).await?;
-        let read = read_all(answer, ANSWER_BYTES_MAX, deadline).await;
-        read.map_err(|why| Error::without_answer(format!("{endpoint}: {why}"), call.is_write()))
+        let read = self.open(call, failed).await?.read().await;
+        read.map_err(|missing| unanswered(call, missing))
     }
 
-    /// Opens a stream of lines.
-    pub(super) async fn lines(&self, call: &ApiRequest) -> Result<Lines, Error> {
-        let mut call = call.clone();
-        call.headers
-            .insert(ACCEPT, NDJSON.parse().expect("a media type is a header"));
-
-        let OpenAnswer { answer, .. } = self.open(&call, None).await?;
-        Ok(Lines {
-            body: answer.into_body(),
-            buffer: BytesMut::new(),
-            silence: None,
-        })
+    /// Opens a watch.
+    pub(super) async fn watch(
+        &self,
+        path: String,
+        within: Duration,
+    ) -> Result<AnswerStream, Error> {
+        let open = self.open(&ApiRequest::lines(path, within), None).await?;
+        Ok(open.into_stream(WATCH_SILENCE_MAX))
     }
 
     /// Sends the request to one API after another, until one answers with success, or with a
@@ -342,7 +356,7 @@ impl Apis {
         &self,
         call: &ApiRequest,
         mut failed: Option<FirstAttempt>,
-    ) -> Result<OpenAnswer<'_>, Error> {
+    ) -> Result<OpenAnswer, Error> {
         let first = failed
             .as_ref()
             .map_or_else(|| self.endpoints.first(), |failed| failed.turn);
@@ -354,12 +368,12 @@ impl Apis {
                 let error = match failed {
                     Some(failed) => failed.error,
                     None => match api.ask(call, within).await {
-                        Ok(open) if open.answer.status().is_success() => {
+                        Ok(open) if open.status.is_success() => {
                             self.endpoints.prefer(turn);
                             return ControlFlow::Break(Ok(open));
                         }
-                        Ok(open) => refusal(call, open).await,
-                        Err(missing) => unanswered(&api.endpoint, call, &missing),
+                        Ok(open) => refusal(&api.endpoint, call, open).await,
+                        Err(missing) => unanswered(call, missing),
                     },
                 };
 
@@ -410,115 +424,22 @@ impl Apis {
     }
 }
 
-fn unanswered(
-    endpoint: &Endpoint,
-    call: &ApiRequest,
-    NoAnswer { why, was_sent }: &NoAnswer,
-) -> Error {
-    Error::without_answer(format!("{endpoint}: {why}"), *was_sent && call.is_write())
+fn unanswered(call: &ApiRequest, missing: NoAnswer) -> Error {
+    Error::without_answer(missing.why, missing.was_sent && call.is_write())
 }
 
 /// Error of an answer without success.
-async fn refusal(call: &ApiRequest, open: OpenAnswer<'_>) -> Error {
-    let endpoint = open.endpoint;
-    match read_all(open.answer, ERROR_BYTES_MAX, open.deadline).await {
+async fn refusal(endpoint: &Endpoint, call: &ApiRequest, open: OpenAnswer) -> Error {
+    match open.read().await {
         Ok(answer) => Error::of_answer(&endpoint.to_string(), &answer, call.is_write()),
-        Err(why) => Error::without_answer(format!("{endpoint}: {why}"), call.is_write()),
+        Err(missing) => unanswered(call, missing),
     }
-}
-
-async fn read_all(
-    answer: hyper::Response<Incoming>,
-    limit: usize,
-    deadline: Deadline,
-) -> Result<Response, BodyError> {
-    let (head, body) = answer.into_parts();
-    let collected = deadline.limit(Limited::new(body, limit).collect()).await;
-
-    match collected? {
-        Ok(body) => Ok(Response {
-            status: head.status,
-            headers: head.headers,
-            body: body.to_bytes(),
-        }),
-        Err(error) if error.is::<LengthLimitError>() => Err(BodyError::TooLong(limit)),
-        Err(error) => Err(BodyError::Broken(error)),
-    }
-}
-
-/// Passes each part of a body on, and returns the answer without it.
-async fn read_parts(
-    answer: hyper::Response<Incoming>,
-    deadline: Deadline,
-    on_part: impl Fn(&[u8]),
-) -> Result<Response, BodyError> {
-    let (head, mut body) = answer.into_parts();
-    while let Some(frame) = deadline.limit(body.frame()).await? {
-        let frame = frame.map_err(|error| BodyError::Broken(error.into()))?;
-        if let Some(part) = frame.data_ref() {
-            on_part(part);
-        }
-    }
-
-    Ok(Response {
-        status: head.status,
-        headers: head.headers,
-        body: Bytes::new(),
-    })
 }
 
 /// Text of the innermost error, which names the reason.
-fn cause(error: &PoolError) -> String {
-    let mut why: &dyn std::error::Error = error;
-    while let Some(inner) = why.source() {
-        why = inner;
+fn cause(mut error: &dyn std::error::Error) -> String {
+    while let Some(inner) = error.source() {
+        error = inner;
     }
-
-    if error.is_connect() {
-        format!("can't connect: {why}")
-    } else {
-        format!("the connection broke: {why}")
-    }
-}
-
-/// Stream of lines.
-#[derive(Debug)]
-pub(super) struct Lines {
-    body: Incoming,
-    buffer: BytesMut,
-    /// Deadline of the next part, counted from the first wait for it.
-    silence: Option<Deadline>,
-}
-
-impl Lines {
-    /// Waits for the next line; `None` after the last, and if the stream is broken. Cancel-safe.
-    pub(super) async fn next(&mut self) -> Option<Bytes> {
-        let mut searched = 0;
-        loop {
-            if let Some(end) = self.buffer[searched..]
-                .iter()
-                .position(|byte| *byte == b'\n')
-            {
-                let line = self.buffer.split_to(searched + end).freeze();
-                self.buffer.advance(1);
-                return Some(line);
-            }
-
-            searched = self.buffer.len();
-            if searched > LINE_BYTES_MAX {
-                return None;
-            }
-
-            let silence = *self
-                .silence
-                .get_or_insert_with(|| Deadline::after(SILENCE_MAX));
-            let Ok(Some(Ok(frame))) = silence.limit(self.body.frame()).await else {
-                return None;
-            };
-            self.silence = None;
-            if let Ok(data) = frame.into_data() {
-                self.buffer.extend_from_slice(&data);
-            }
-        }
-    }
+    error.to_string()
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{Stream, stream};
 use serde::Deserialize;
+use switchboard_deadline::Backoff;
 use tokio::time::sleep;
 
 use super::change::{Change, ChangeKind};
-use super::requests::Lines;
-use super::{ApiRequest, Client, Error, query};
+use super::{AnswerStream, Client, Error, query};
 use crate::random;
 use switchboard_wire::http::ErrorCode;
 
@@ -64,10 +64,10 @@ pub struct Watch {
     offline_after: Option<Duration>,
     /// Mark of the last item.
     mark: Option<String>,
-    lines: Option<Lines>,
+    lines: Option<AnswerStream>,
     /// Whether a stream was open before, so that errors are no mistake of the caller.
     was_open: bool,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 /// Line of a stream about the position alone.
@@ -92,7 +92,7 @@ impl Client {
             mark: None,
             lines: None,
             was_open: false,
-            pause: PAUSE_MIN,
+            backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
         }
     }
 }
@@ -170,10 +170,10 @@ impl Watch {
                 continue;
             };
 
-            match lines.next().await {
-                Some(line) if line.is_empty() => {}
-                Some(line) => return self.read(&line),
-                None => {
+            match lines.line().await {
+                Ok(Some(line)) if line.is_empty() => {}
+                Ok(Some(line)) => return self.read(&line),
+                Ok(None) | Err(_) => {
                     self.lines = None;
                     self.wait().await;
                 }
@@ -194,7 +194,7 @@ impl Watch {
             Error::without_answer(format!("a line of the watch can't be read: {error}"), false)
         };
         let progress: Progress = serde_json::from_slice(line).map_err(unreadable)?;
-        self.pause = PAUSE_MIN;
+        self.backoff.reset();
 
         if progress.kind == "progress" {
             self.mark = Some(
@@ -219,7 +219,7 @@ impl Watch {
             Some(_) => {
                 self.client
                     .apis
-                    .lines(&ApiRequest::get(self.path(), self.client.within))
+                    .watch(self.path(), self.client.within)
                     .await
             }
             // With a mark from the beginning, also the first reconnect is without a gap.
@@ -293,8 +293,6 @@ impl Watch {
     }
 
     async fn wait(&mut self) {
-        let pause = random::jittered(self.pause);
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
-        sleep(pause).await;
+        sleep(random::jittered(self.backoff.next_pause())).await;
     }
 }

@@ -131,7 +131,9 @@ impl RegistryBuilder {
     pub fn start(self) -> Result<Registry, Error> {
         let client = self.access.client()?;
         let dialer = Dialer::new(&self.access, &self.description())?;
-        let mut state = State::new(self.identity()?, self.closes_at_drain, clock::now());
+        let identity = self.identity()?;
+        let name = identity.name.clone();
+        let mut state = State::new(identity, self.closes_at_drain, clock::now());
         if self.accepts_messages {
             state.accept_messages();
         }
@@ -148,6 +150,7 @@ impl RegistryBuilder {
         Ok(Registry(Arc::new(Parts {
             hub,
             client,
+            name,
             key_prefix: random::token(),
             keys: AtomicU64::new(0),
             running,

@@ -45,7 +45,7 @@ pub(super) struct FrameExtras {
 #[derive(Debug)]
 pub(super) struct Content {
     pub(super) id: String,
-    event: Option<String>,
+    pub(super) event: Option<String>,
     payload: Payload,
     from: Option<Publisher>,
     trace: Option<Trace>,
@@ -90,7 +90,7 @@ impl Content {
         }
     }
 
-    fn data(&self) -> &[u8] {
+    pub(super) fn data(&self) -> &[u8] {
         match &self.payload {
             Payload::Json(json) => json.get().as_bytes(),
             Payload::Binary(bytes) => bytes,
@@ -212,6 +212,23 @@ impl Message {
             Err(_) => self.receipt.reply_error = Some(ReplyError::Invalid),
         }
     }
+
+    pub(super) fn acknowledged_without_reply(mut self) {
+        if !self.wants_reply() {
+            return self.written();
+        }
+
+        self.receipt.status = TargetStatus::Acked;
+    }
+
+    /// Reports that the message may have taken effect, and that the sender can't rely on it.
+    pub(super) fn timed_out(mut self) {
+        self.receipt.status = TargetStatus::Timeout;
+    }
+
+    pub(super) fn content(&self) -> &Content {
+        &self.content
+    }
 }
 
 impl Serialize for Message {
@@ -292,6 +309,10 @@ impl IncomingCall {
     /// Passes the error of the client's handler on.
     pub fn fail(mut self, code: &str, message: &str, data: Option<&RawValue>) {
         self.result = CallResult::failed(code, message, data);
+    }
+
+    pub(super) fn content(&self) -> &Content {
+        &self.content
     }
 }
 

@@ -36,6 +36,8 @@
 //! }
 //! ```
 //!
+//! A process can also own a name without a socket: see [`Registry::claim`].
+//!
 //! The registry logs faults as warnings of `tracing`, with the target `switchboard`.
 
 mod builder;
@@ -43,6 +45,7 @@ mod dial;
 mod failure;
 mod hub;
 mod message;
+pub(crate) mod names;
 mod options;
 mod pump;
 mod push;
@@ -88,6 +91,7 @@ pub struct Registry(Arc<Parts>);
 struct Parts {
     hub: Arc<Hub>,
     client: Client,
+    name: String,
     /// Start of the idempotency keys of pushes, and the number of these keys.
     key_prefix: String,
     keys: AtomicU64,
@@ -132,8 +136,8 @@ impl Registry {
         user: &str,
         options: Options,
     ) -> Result<Registration, RegisterError> {
-        let (fields, takes_calls) = options.checked(user)?;
-        let serial = self.hub().update(|s| s.register(user, fields, takes_calls));
+        let (fields, usage) = options.checked(user)?;
+        let serial = self.hub().update(|s| s.register(user, fields, usage));
         Ok(Registration::new(self.clone(), serial))
     }
 
@@ -167,6 +171,11 @@ impl Registry {
         }
     }
 
+    /// Name of this process. The directory shows it as the gateway of its sockets and names.
+    pub fn name(&self) -> &str {
+        &self.0.name
+    }
+
     /// Client with the same addresses and key, for lookups and calls.
     pub fn client(&self) -> &Client {
         &self.0.client
@@ -183,7 +192,8 @@ impl Registry {
     }
 
     /// Ends all registrations with the close code 1012, waits up to 2 s for open pushes, and ends
-    /// the session, which frees exclusive places at once.
+    /// the session, which frees exclusive places at once. Before that, the owners of
+    /// [names](Self::claim) have half a lease to drop them.
     ///
     /// It then waits up to 1 s until the registrations are dropped, so that your tasks can write
     /// their close frames before the process exits.

@@ -2,7 +2,7 @@
 //! malformed operation, which would hold up all other users.
 
 use serde::Serialize;
-use serde_json::value::to_raw_value;
+use serde_json::value::{RawValue, to_raw_value};
 use switchboard_wire::session_stream::{Per, Policy, SocketFields};
 
 /// Maximum size of a user, a device or an address, in bytes.
@@ -22,8 +22,16 @@ const META_BYTES_MAX: usize = 4096;
 #[must_use]
 pub struct Options {
     fields: SocketFields,
-    takes_calls: bool,
+    usage: Usage,
     is_meta_invalid: bool,
+}
+
+/// Options of a registration that only its process knows.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Usage {
+    pub(super) takes_calls: bool,
+    /// Whether the registration is an owned name, which has no client.
+    pub(super) is_name: bool,
 }
 
 /// Value of a registration that the cluster would refuse.
@@ -53,6 +61,12 @@ impl Options {
         Self::default()
     }
 
+    pub(super) fn of_name() -> Self {
+        let mut options = Self::new();
+        options.usage.is_name = true;
+        options
+    }
+
     /// Names the device of the client.
     pub fn device(mut self, device: impl Into<String>) -> Self {
         self.fields.device = Some(device.into().into());
@@ -67,9 +81,7 @@ impl Options {
 
     /// Sets the metadata that lookups show: a JSON object.
     pub fn meta(mut self, meta: &impl Serialize) -> Self {
-        let json = to_raw_value(meta).ok();
-        self.fields.meta =
-            json.filter(|json| json.get().starts_with('{') && json.get().len() <= META_BYTES_MAX);
+        self.fields.meta = meta_object(meta).ok();
         self.is_meta_invalid = self.fields.meta.is_none();
         self
     }
@@ -94,12 +106,12 @@ impl Options {
 
     /// Takes calls, as [`Event::Call`](super::Event::Call). Otherwise they are refused.
     pub fn accept_calls(mut self) -> Self {
-        self.takes_calls = true;
+        self.usage.takes_calls = true;
         self
     }
 
-    /// Fields for the directory, and whether the socket takes calls.
-    pub(super) fn checked(self, user: &str) -> Result<(SocketFields, bool), RegisterError> {
+    /// Fields for the directory, and the other options.
+    pub(super) fn checked(self, user: &str) -> Result<(SocketFields, Usage), RegisterError> {
         let is_long = |name: Option<&str>| name.is_some_and(|name| name.len() > NAME_BYTES_MAX);
         let faults = [
             (user.is_empty() || is_long(Some(user)), RegisterError::User),
@@ -117,7 +129,14 @@ impl Options {
 
         match faults.into_iter().find(|(is_faulty, _)| *is_faulty) {
             Some((_, error)) => Err(error),
-            None => Ok((self.fields, self.takes_calls)),
+            None => Ok((self.fields, self.usage)),
         }
     }
+}
+
+/// JSON of metadata that the cluster accepts.
+pub(super) fn meta_object(meta: &impl Serialize) -> Result<Box<RawValue>, RegisterError> {
+    let json = to_raw_value(meta).ok();
+    json.filter(|json| json.get().starts_with('{') && json.get().len() <= META_BYTES_MAX)
+        .ok_or(RegisterError::Meta)
 }

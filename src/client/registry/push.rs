@@ -9,17 +9,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::{HeaderMap, StatusCode};
-use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};
-use switchboard_wire::http::storing::PushBody;
-use switchboard_wire::http::{ErrorCode, PushAnswer, PushOutcome};
+use switchboard_wire::http::{ErrorCode, PushAnswer, PushBody, PushOutcome};
 use switchboard_wire::session_stream::{PushRequest, Receivers};
 use tokio::sync::oneshot;
 
 use super::Registration;
 use super::state::{EncodedPush, PushResponse, PushResult};
-use crate::gathering::Response;
-use crate::http_api::ExtraFields;
+use crate::apis::Response;
 use crate::{Checked, Error, Push};
 
 /// Time for the result of a push, besides its own wait for the receivers.
@@ -128,9 +125,7 @@ impl PendingPush {
     /// # Errors
     /// Those of the plain result.
     pub async fn checked(self) -> Result<Checked<PushAnswer>, Error> {
-        let response = self.0.await.map_err(dropped)??;
-        let extra: ExtraFields = read(&response)?;
-        Ok(extra.beside(answer_of(&response)?))
+        Ok(self.await?.into())
     }
 }
 
@@ -147,14 +142,11 @@ fn dropped(_: oneshot::error::RecvError) -> Error {
     Error::without_answer("the registry was dropped".to_owned(), true)
 }
 
-fn read<T: DeserializeOwned>(response: &PushResponse) -> Result<T, Error> {
-    serde_json::from_str(&response.body).map_err(|error| Error::Unknown {
-        why: format!("the response can't be read: {error}"),
-    })
-}
-
 fn answer_of(response: &PushResponse) -> Result<PushAnswer, Error> {
-    let answer: PushAnswer = read(response)?;
+    let answer: PushAnswer =
+        serde_json::from_str(&response.body).map_err(|error| Error::Unknown {
+            why: format!("the response can't be read: {error}"),
+        })?;
     if response.was_lost && answer.outcome == PushOutcome::Failed {
         let why = "the first attempt had no response, and the next one reached nobody";
         return Err(Error::without_answer(why.to_owned(), true));

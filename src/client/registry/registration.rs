@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use switchboard_wire::session_stream::Owner;
+use switchboard_wire::session_stream::{Failure, Owner};
 
 use super::state::{Queued, Serial, State, Ticket};
 use super::{IncomingCall, Message, Registry};
@@ -52,6 +52,24 @@ pub struct Closed {
     pub reason: String,
     /// After the reason `conflict`: the connection that has the place.
     pub owner: Option<Box<Owner>>,
+    pub(super) cause: CloseCause,
+}
+
+/// Cause of the end of a registration, which its code does not always show.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum CloseCause {
+    /// The cluster or this process has ended one connection.
+    Release,
+    /// The cluster has not accepted the registration.
+    Refusal {
+        message: String,
+        is_temporary: bool,
+    },
+    Drain,
+    /// The registry is closed.
+    Stop,
+    /// The session of a name is over.
+    SessionEnd,
 }
 
 impl Closed {
@@ -60,12 +78,39 @@ impl Closed {
             code,
             reason: reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned(),
             owner: None,
+            cause: CloseCause::Release,
         }
     }
 
-    /// End at a drain or at the close of the registry. The client should connect elsewhere.
-    pub(super) fn restart() -> Self {
-        Self::new(1012, "restart")
+    pub(super) fn refused(code: u16, failure: Failure) -> Self {
+        Self {
+            owner: failure.owner,
+            cause: CloseCause::Refusal {
+                message: failure.message,
+                is_temporary: failure.temporary,
+            },
+            ..Self::new(code, &failure.code)
+        }
+    }
+
+    pub(super) fn drained() -> Self {
+        Self::restart(CloseCause::Drain)
+    }
+
+    pub(super) fn stopped() -> Self {
+        Self::restart(CloseCause::Stop)
+    }
+
+    pub(super) fn session_ended() -> Self {
+        Self::restart(CloseCause::SessionEnd)
+    }
+
+    /// End after which a client should connect elsewhere.
+    fn restart(cause: CloseCause) -> Self {
+        Self {
+            cause,
+            ..Self::new(1012, "restart")
+        }
     }
 
     pub(super) fn unregistered() -> Self {
@@ -177,7 +222,15 @@ impl Registration {
         self.update(|state| state.granted(self.serial))
     }
 
-    fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    pub(super) fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    pub(super) fn serial(&self) -> Serial {
+        self.serial
+    }
+
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         self.registry.hub().update(change)
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use switchboard_deadline::Deadline;
+use switchboard_deadline::{Backoff, Deadline};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
@@ -145,7 +145,7 @@ impl Seeker {
     ) -> Result<(), AttemptFailure> {
         // Without growing timeouts, a slow cluster would finish no attempt.
         let lease = self.lease;
-        let grown = |first: Duration| doubled(first, failed_rounds).min(lease);
+        let grown = |first: Duration| Backoff::new(first, lease).pause_after(failed_rounds);
         let mut main = pin!(self.open(position, turn, grown(OPEN_WITHIN)));
         self.spare_turns.next = position + 1;
 
@@ -210,7 +210,7 @@ impl Seeker {
         } = greeted;
         let heartbeat = Duration::from_millis(hello.heartbeat_ms);
         let (open, closed) = oneshot::channel();
-        let (stream, response) = self.hub.update(|s| s.attach(hello, local_address, open))?;
+        let (stream, response) = self.hub.update(|s| s.attach(hello, local_address, open));
 
         while self.pumps.try_join_next().is_some() {}
         let hub = Arc::clone(&self.hub);
@@ -234,9 +234,5 @@ fn pause(failed_rounds: u32, is_urgent: bool) -> Duration {
     } else {
         PAUSE_MAX
     };
-    random::jittered(doubled(FIRST_PAUSE, failed_rounds - 1).min(max))
-}
-
-fn doubled(time: Duration, times: u32) -> Duration {
-    time.saturating_mul(2_u32.saturating_pow(times))
+    random::jittered(Backoff::new(FIRST_PAUSE, max).pause_after(failed_rounds - 1))
 }

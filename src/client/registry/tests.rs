@@ -10,6 +10,8 @@ use tokio_tungstenite::{WebSocketStream, accept_async};
 
 use super::*;
 
+mod names;
+
 /// Time after which a wait counts as a hang.
 const PATIENCE: Duration = Duration::from_secs(30);
 

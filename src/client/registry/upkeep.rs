@@ -63,6 +63,9 @@ fn log_untold(hub: &Hub, why: &str) {
 
 async fn end_when_closed(hub: &Hub, client: &Client) {
     hub.until(|signals| signals.is_closed).await;
+    // The timer gives these names up after half a lease.
+    hub.until(|signals| !signals.has_finishing_names).await;
+
     // The pushes that are still open afterwards count as lost.
     let flushed = hub.until(|signals| signals.is_flushed);
     let _ = Deadline::after(END_WITHIN).limit(flushed).await;
@@ -85,12 +88,16 @@ async fn end_session(hub: &Hub, client: &Client) {
     {
         return;
     }
-    let Some(session) = hub.update(|state| state.live_session()) else {
+    let Some((session, nonce)) = hub.update(|state| state.live_session()) else {
         return;
     };
 
     let path = format!("/v1/sessions/{}", encoded(&session));
-    let request = client.request("DELETE", &path, &EndSessionBody { fenced: true });
+    let body = EndSessionBody {
+        nonce: Some(nonce),
+        fenced: true,
+    };
+    let request = client.request("DELETE", &path, &body);
     let response = Deadline::after(END_WITHIN).limit(request).await;
     if !matches!(
         response,

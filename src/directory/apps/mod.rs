@@ -254,15 +254,6 @@ impl Directory {
         is_change
     }
 
-    /// Whether the limit of an app may refuse this registration only because the state is older
-    /// than format 10.
-    pub fn needs_format_10(&self, register: &Register) -> bool {
-        let app = || scope::app_of(&register.user).and_then(|id| self.apps.get(id));
-        self.format() < FORMAT_10
-            && takes_over(register)
-            && app().is_some_and(|app| app.settings.connections_max > 0)
-    }
-
     /// Checks that the app of a new connection exists and has room. An open socket keeps its place.
     /// A takeover from a live connection adds none.
     pub(super) fn check_quota(

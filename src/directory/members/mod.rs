@@ -83,11 +83,6 @@ pub struct MemberEvent {
 }
 
 impl Directory {
-    /// Takes the member events of the latest entry, in order.
-    pub fn take_member_events(&mut self) -> Vec<MemberEvent> {
-        std::mem::take(&mut self.member_events)
-    }
-
     /// Whether an absence began with the latest entry.
     pub fn has_new_absences(&self) -> bool {
         self.rule_members.absences.latest == Some(self.revision)

@@ -98,9 +98,9 @@ impl Members {
         all.filter(move |member| last.replace(member.user) != Some(member.user))
     }
 
-    /// All pairs of topic and session, ordered by topic. The first call after a change copies them.
-    pub fn pairs(&self) -> impl Iterator<Item = &(Arc<str>, Epoch)> {
-        self.pairs.unpacked().iter()
+    /// All pairs of topic and session, ordered by topic.
+    pub fn pairs(&self) -> impl Iterator<Item = (&str, Epoch)> {
+        self.pairs.iter()
     }
 
     /// Topics of the memberships in a channel, each with its sessions.

@@ -7,9 +7,8 @@ use super::*;
 use crate::limits::{PRESENCE_GRACE_MS_MAX, RULES_MAX};
 use crate::scope::{GOIM_CLIENTS_TOPIC, scoped};
 use crate::{
-    App, AppCommand, Attachment, AttachmentCommand, Batch, Command, Entry, FORMAT_3,
-    GatewayAddresses, Invalid, MemberRules, Op, OpOutcome, OpRefused, OpenSession, Outcome, Policy,
-    Reason, Register,
+    App, AppCommand, Attachment, AttachmentCommand, Batch, Command, Entry, GatewayAddresses,
+    Invalid, MemberRules, Op, OpOutcome, OpRefused, OpenSession, Outcome, Policy, Reason, Register,
 };
 
 const CHANGED: OpOutcome = OpOutcome::Topics { changed: 1 };
@@ -167,13 +166,15 @@ fn rules_outside_the_limits_are_refused() {
 }
 
 #[test]
-fn a_membership_is_no_topic_and_has_no_released_event() {
+fn a_membership_is_no_topic_and_has_an_event_of_its_own() {
     let (mut state, epoch) = with_rule();
     let command = Command::Batch(batch(epoch, vec![join("room", "alice")]));
 
-    assert!(state.apply(3, &entry(command)).events.is_empty());
-    assert_eq!(state.take_member_events().len(), 1);
-    assert_eq!(state.topics_and_members(None).count(), 0);
+    let applied = state.apply(3, &entry(command));
+    assert!(applied.events.is_empty());
+    assert_eq!(applied.member_events.len(), 1);
+    assert_eq!(state.topics("").count(), 0);
+    assert_eq!(state.members().pairs().count(), 0);
 }
 
 #[test]
@@ -188,18 +189,6 @@ fn a_separator_in_a_name_makes_no_other_membership() {
             OpOutcome::Refused(OpRefused::Invalid(Invalid::Topic))
         );
     }
-}
-
-#[test]
-fn a_stripped_batch_has_the_oldest_format() {
-    let ops = vec![join("room", "alice"), report(1, &[]), subscribe("room")];
-    let mut batch = batch(1, ops);
-    assert!(batch.has_members());
-
-    batch.strip_members();
-    assert!(!batch.has_members());
-    assert_eq!(batch.ops[2], subscribe("room"));
-    assert_eq!(Command::Batch(batch).format(), FORMAT_3);
 }
 
 #[test]

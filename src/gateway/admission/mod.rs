@@ -16,8 +16,8 @@ use axum::http::{HeaderMap, StatusCode};
 use switchboard_deadline::Deadline;
 use switchboard_directory::DrainPlan;
 use switchboard_runtime::net::LogThrottle;
-use switchboard_wire::bodies::ErrorCode;
 use switchboard_wire::close::CloseCode;
+use switchboard_wire::http::ErrorCode;
 use tokio::sync::Semaphore;
 
 use crate::connection::close_reason::CloseReason;

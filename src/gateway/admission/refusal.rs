@@ -6,9 +6,9 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
 use switchboard_runtime::{clock, random};
-use switchboard_wire::bodies::{ErrorBody, ErrorCode, ErrorDetail};
 use switchboard_wire::client::ServerFrame;
 use switchboard_wire::close::CloseCode;
+use switchboard_wire::http::{ErrorBody, ErrorCode, ErrorDetail};
 
 /// `Retry-After` of temporary refusals, in seconds.
 const RETRY_AFTER_S: &str = "1";
@@ -112,21 +112,15 @@ impl Refusal {
             ..
         } = self;
 
-        let error = ErrorDetail {
-            code,
-            message,
-            temporary,
-            applied: None,
-            leader: None,
-            owner: None,
-        };
+        let mut error = ErrorDetail::new(code, message);
+        error.temporary = temporary;
+
         let urls = (!alternatives.is_empty())
             .then(|| ("gateways".to_owned(), serde_json::json!(alternatives)));
         let number = number.map(|(name, number)| (name.to_owned(), number.into()));
-        let body = serde_json::to_vec(&ErrorBody {
-            error,
-            more: urls.into_iter().chain(number).collect(),
-        });
+        let mut body = ErrorBody::from(error);
+        body.more.extend(urls.into_iter().chain(number));
+        let body = serde_json::to_vec(&body);
 
         let mut response = Response::new(Body::from(body.expect("an error has a JSON form")));
         *response.status_mut() = status;

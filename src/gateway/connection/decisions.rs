@@ -5,7 +5,7 @@ use std::sync::Arc;
 use switchboard_wire::peer::{TopicDecision, TopicDecisions};
 
 /// Name that no topic has. Between gateways, a decision about it says that the connection knows all
-/// topics of its client. Gateways of 0.3.0 and 0.2.0 pass it on at a resume, and never make it.
+/// topics of its client.
 const ALL_TOPICS_KNOWN: &str = "";
 
 /// Form of decisions for the next gateway of a client.

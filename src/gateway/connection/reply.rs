@@ -226,7 +226,7 @@ pub(crate) fn answer_frame(
     re: Option<Box<RawValue>>,
     result: Result<Revision, SubscriptionError>,
 ) -> Option<ServerFrame> {
-    let re = re.map(|id| Box::new(RawValueEq(id)));
+    let re = re.map(|id| Box::new(RawValueEq::from(id)));
     match result {
         Ok(revision) => re.map(|re| ServerFrame::Ok {
             re,

@@ -20,8 +20,8 @@ use switchboard_runtime::random::Hashing;
 use switchboard_wire::call::{Call, CallOutcome};
 use switchboard_wire::client::PushTail;
 use switchboard_wire::delivery::{
-    Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult,
-    DetachedRecipients, Message, MessageId, Receipt, Recipients,
+    BroadcastFilter, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult,
+    DetachedRecipients, Message, MessageId, Receipt, Recipients, SmallList,
 };
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::peer::{Ack, TargetStatus};
@@ -63,7 +63,7 @@ pub(super) struct Sockets {
 pub(super) struct PendingBatch {
     /// Results of all named connections, in order.
     named: Arc<PendingResults>,
-    deliveries: Batch<PendingDelivery>,
+    deliveries: SmallList<PendingDelivery>,
     /// Start of the timeouts.
     entered: Instant,
 }
@@ -153,7 +153,7 @@ impl Deliveries {
                 .map(|delivery| named_connections(delivery).len())
                 .sum(),
         );
-        let mut pending = Batch::with_capacity(deliveries.len());
+        let mut pending = SmallList::with_capacity(deliveries.len());
         let mut position = 0;
         let revision = self.replica.revision();
         let mut bytes = EnteredBytes::default();
@@ -365,7 +365,7 @@ impl Local for Deliveries {
         deliveries: &[Delivery],
         entered: impl FnOnce() + Send,
         on_early: OnEarlyResults<'_>,
-    ) -> Batch<DeliveryResult> {
+    ) -> SmallList<DeliveryResult> {
         let pending = self.enter(deliveries).await;
         entered();
         self.results(deliveries, pending, on_early).await

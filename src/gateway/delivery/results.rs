@@ -6,7 +6,7 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_directory::ConnectionId;
 use switchboard_push::early_results::{self, LINGER, OnEarlyResults};
-use switchboard_wire::delivery::{Batch, Delivery, DeliveryResult, Receipt};
+use switchboard_wire::delivery::{Delivery, DeliveryResult, Receipt, SmallList};
 use switchboard_wire::peer::TargetStatus;
 use tokio::time::Instant;
 
@@ -20,7 +20,7 @@ impl Deliveries {
         deliveries: &[Delivery],
         batch: PendingBatch,
         on_early: OnEarlyResults<'_>,
-    ) -> Batch<DeliveryResult> {
+    ) -> SmallList<DeliveryResult> {
         // One wait for all named connections saves a wake for each of them.
         let linger = Deadline::since(batch.entered, LINGER);
         if on_early.is_some() {

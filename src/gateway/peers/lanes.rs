@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use switchboard_runtime::random::Hashing;
 use switchboard_wire::delivery::{Delivery, DeliveryBatch};
-use switchboard_wire::frames::LinkRequest;
 
 /// Frames that wait for each other.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -14,16 +13,10 @@ pub(super) enum Lane {
     Topic(Option<Arc<str>>),
     /// Other frames of a sender that relies on their order.
     Sender(u64),
-    /// All frames of a release whose senders rely on their order.
-    Whole,
 }
 
 impl Lane {
-    fn of(version: u8, batch: &DeliveryBatch) -> Option<Self> {
-        if LinkRequest::are_ordered(version) {
-            return Some(Self::Whole);
-        }
-
+    fn of(batch: &DeliveryBatch) -> Option<Self> {
         let topic = &batch.deliveries.first()?.message.topic;
         let is_for_it =
             |delivery: &Delivery| delivery.is_broadcast() && delivery.message.topic == *topic;
@@ -47,8 +40,8 @@ pub(super) struct Lanes {
 
 impl Lanes {
     /// Adds a frame to its lane, or returns it if it needs none.
-    pub(super) fn add(&mut self, version: u8, batch: DeliveryBatch) -> Option<DeliveryBatch> {
-        let Some(mut lane) = Lane::of(version, &batch) else {
+    pub(super) fn add(&mut self, batch: DeliveryBatch) -> Option<DeliveryBatch> {
+        let Some(mut lane) = Lane::of(&batch) else {
             return Some(batch);
         };
         if let Some(sender) = batch.sender() {

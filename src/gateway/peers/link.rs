@@ -18,8 +18,7 @@ use switchboard_push::{EnteredBytes, Local, hops};
 use switchboard_runtime::net::framed::{self, Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_runtime::own_wakes;
-use switchboard_wire::delivery::{Delivery, DeliveryBatch};
-use switchboard_wire::frames::{LinkAnswer, LinkRequest};
+use switchboard_wire::delivery::{BatchResults, Delivery, DeliveryBatch};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -42,7 +41,6 @@ enum FrameStage {
 /// Frames of a link, from their arrival until they have entered.
 struct Arrivals<'a> {
     deliveries: &'a Deliveries,
-    version: u8,
     lanes: Lanes,
     claim: RouteClaim<'a>,
     /// Places of the frames without an answer.
@@ -54,9 +52,9 @@ impl Arrivals<'_> {
     /// Takes a frame, and returns it unless it waits in a lane.
     async fn take(
         &mut self,
-        request: io::Result<LinkRequest>,
+        request: io::Result<DeliveryBatch>,
     ) -> io::Result<Option<(DeliveryBatch, FrameStage)>> {
-        let batch = DeliveryBatch::from(request?);
+        let batch = request?;
         if batch.sender().is_some() && !self.claim.hold(batch.route).await {
             return Err(io::Error::other("a later link has replaced this one"));
         }
@@ -67,7 +65,7 @@ impl Arrivals<'_> {
         }
 
         let Some(id) = batch.stream else {
-            let unordered = self.lanes.add(self.version, batch);
+            let unordered = self.lanes.add(batch);
             return Ok(unordered.map(|batch| (batch, FrameStage::Read)));
         };
 
@@ -88,7 +86,6 @@ pub(crate) async fn serve(
     mut reader: FrameReader<ReadHalf>,
     writer: WriteHalf,
     from: &str,
-    version: u8,
     deliveries: &Deliveries,
     claim: RouteClaim<'_>,
     stop: &CancellationToken,
@@ -96,10 +93,9 @@ pub(crate) async fn serve(
     let open_max = deliveries.sockets.limits.deliveries_max;
     let (answers, mut queue) = mpsc::channel(WRITE_QUEUE);
     let early = &answers.downgrade();
-    let finish = |batch, stage| finish(deliveries, from, version, batch, stage, early);
+    let finish = |batch, stage| finish(deliveries, from, batch, stage, early);
     let mut arrivals = Arrivals {
         deliveries,
-        version,
         lanes: Lanes::default(),
         claim,
         open: 0,
@@ -124,7 +120,7 @@ pub(crate) async fn serve(
             let has_room = answers.is_some() && !is_stopping && arrivals.open < open_max;
             let read = async {
                 arrivals.bytes.yield_if_due().await;
-                reader.next::<LinkRequest>().await
+                reader.next::<DeliveryBatch>().await
             };
 
             tokio::select! {
@@ -175,9 +171,7 @@ pub(crate) async fn serve(
         }
 
         match answers {
-            Some(answers) => {
-                stop_notice::send(version, &LinkAnswer::stop_notice(), answers, reader).await
-            }
+            Some(answers) => stop_notice::send(&BatchResults::stop_notice(), answers, reader).await,
             None => ended,
         }
     };
@@ -193,15 +187,14 @@ pub(crate) async fn serve(
 async fn finish(
     deliveries: &Deliveries,
     from: &str,
-    version: u8,
     batch: DeliveryBatch,
     stage: FrameStage,
-    answers: &mpsc::WeakSender<Encoded<LinkAnswer>>,
-) -> (usize, Encoded<LinkAnswer>) {
+    answers: &mpsc::WeakSender<Encoded<BatchResults>>,
+) -> (usize, Encoded<BatchResults>) {
     let answer_early = |results| {
         if let Some(answers) = answers.upgrade() {
             // On a full link these results come with the last answer.
-            let _ = answers.try_send(framed::encode(&LinkAnswer::early(batch.id, results)));
+            let _ = answers.try_send(framed::encode(&BatchResults::early(batch.id, results)));
         }
     };
     let on_early: OnEarlyResults<'_> = batch.takes_early_results.then_some(&answer_early);
@@ -221,7 +214,7 @@ async fn finish(
     );
     (
         places(&batch),
-        framed::encode(&LinkAnswer::new(version, &batch, results)),
+        framed::encode(&BatchResults::last(batch.id, results)),
     )
 }
 

@@ -108,14 +108,9 @@ async fn serve(
     let greeted =
         greeted.inspect_err(|error| context.connection_context.metrics.peer_refused(error))?;
     drop(permit);
-    if let IncomingLink::Peer { hello, version, .. } = &greeted {
+    if let IncomingLink::Peer { hello, .. } = &greeted {
         let purpose = &hello.purpose;
-        tracing::debug!(
-            caller = hello.from,
-            ?purpose,
-            version,
-            "a peer stream begins"
-        );
+        tracing::debug!(caller = hello.from, ?purpose, "a peer stream begins");
     }
 
     match greeted {
@@ -125,22 +120,12 @@ async fn serve(
             hello,
             reader,
             writer,
-            version,
             ..
         } => match hello.purpose {
             Purpose::Link => {
-                link::serve(
-                    reader,
-                    writer,
-                    &hello.from,
-                    version,
-                    deliveries,
-                    claim,
-                    stop,
-                )
-                .await
+                link::serve(reader, writer, &hello.from, deliveries, claim, stop).await
             }
-            Purpose::Ask => queries::serve(reader, writer, version, context, stop).await,
+            Purpose::Ask => queries::serve(reader, writer, context, stop).await,
             // The caller only wanted the answer to its hello.
             Purpose::Identify => Ok(()),
             Purpose::Control | Purpose::Leases | Purpose::Watch(_) | Purpose::Relay { .. } => {

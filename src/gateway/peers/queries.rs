@@ -16,8 +16,7 @@ use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_runtime::random::Hashing;
 use switchboard_wire::call::Obstacle;
-use switchboard_wire::frames::{QueryAnswer, QueryRequest};
-use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, GatewayRequest};
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -47,7 +46,6 @@ const CALLS_MAX: usize = 100_000;
 pub(crate) async fn serve(
     mut reader: FrameReader<ReadHalf>,
     writer: WriteHalf,
-    version: u8,
     context: &PeerContext,
     stop: &CancellationToken,
 ) -> io::Result<()> {
@@ -69,8 +67,8 @@ pub(crate) async fn serve(
                     is_stopping = true;
                     continue;
                 }
-                asked = reader.next::<QueryRequest>(), if has_room => {
-                    let Some(GatewayRequest { id, ask }) = asked?.map(Into::into) else {
+                asked = reader.next::<GatewayRequest>(), if has_room => {
+                    let Some(GatewayRequest { id, ask }) = asked? else {
                         return Ok(());
                     };
 
@@ -108,13 +106,13 @@ pub(crate) async fn serve(
                 else => break,
             };
 
-            let frame = framed::encode(&QueryAnswer::new(version, id, answer));
+            let frame = framed::encode(&GatewayResponse { id, answer });
             if answers.send(frame).await.is_err() {
                 return Ok(());
             }
         }
 
-        stop_notice::send(version, &QueryAnswer::stop_notice(), answers, reader).await
+        stop_notice::send(&GatewayResponse::STOP_NOTICE, answers, reader).await
     };
 
     tokio::try_join!(read, framed::write_all(writer, &mut queue, WRITE_STALL))?;
@@ -252,7 +250,6 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
         }
         GatewayAsk::Carried(id, ask) => Box::pin(ask_process(context, id, *ask)).await,
         GatewayAsk::Missed(_) => GatewayAnswer::Unanswered,
-        GatewayAsk::Cache { .. } => unreachable!("the link has translated this form"),
         GatewayAsk::Call(_) | GatewayAsk::CancelCall(_) => {
             unreachable!("the link takes these itself")
         }

@@ -7,19 +7,17 @@ use std::io;
 
 use switchboard_runtime::net::ReadHalf;
 use switchboard_runtime::net::framed::{self, Encoded, Frame, FrameReader};
-use switchboard_wire::versions::GATEWAY_STOP_NOTICES;
 use tokio::io::{copy, sink};
 use tokio::sync::mpsc;
 
 /// Sends the notice after the `answers`, and discards further requests until the caller closes the
 /// link. All requests that were carried out must have their answer by now.
 pub(super) async fn send<A: Frame>(
-    version: u8,
     notice: &A,
     answers: mpsc::Sender<Encoded<A>>,
     reader: FrameReader<ReadHalf>,
 ) -> io::Result<()> {
-    if version < GATEWAY_STOP_NOTICES || answers.send(framed::encode(notice)).await.is_err() {
+    if answers.send(framed::encode(notice)).await.is_err() {
         return Ok(());
     }
 

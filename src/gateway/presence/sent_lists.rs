@@ -2,8 +2,7 @@
 //! carry only the differences.
 //!
 //! Each answer names a *cursor*, which the caller passes as the version that it knows. A cursor
-//! works once. For an unknown one the caller gets the whole list, because no version equals it. An
-//! earlier release ignores cursors, and so always gets whole lists.
+//! works once. For an unknown one the caller gets the whole list, because no version equals it.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;

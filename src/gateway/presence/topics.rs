@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures_util::future::{AbortHandle, Abortable, Aborted, BoxFuture, abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use switchboard_deadline::Deadline;
+use switchboard_deadline::{Backoff, Deadline};
 use switchboard_directory::{ConnectionId, Epoch, Serial, Session};
 use switchboard_push::view::{NameChanges, TopicSessions, View};
 use switchboard_push::{CallLinks, QueryLinks};
@@ -42,8 +42,8 @@ const WINDOW: Duration = Duration::from_millis(100);
 /// Longest wait for a change of the subscribers at this gateway, after which the wait begins again.
 const OWN_WAIT: Duration = Duration::from_secs(24 * 3600);
 
-/// The pause after a failed query begins with the window, and doubles this often: to 3.2 s.
-const DOUBLINGS_MAX: u32 = 5;
+/// Pauses after failed queries, which begin with the window.
+const BACKOFF: Backoff = Backoff::new(WINDOW, Duration::from_millis(3200));
 
 /// Longest wait before a client receives its first list of subscribers. Until then the task waits
 /// for the answers of all gateways, and for the client itself to be in the list.
@@ -87,7 +87,7 @@ struct GatewaySubscribers {
 }
 
 /// Pause after the failed queries to one gateway.
-struct Backoff {
+struct Retry {
     failures: u32,
     retry_at: Instant,
 }
@@ -190,7 +190,7 @@ struct TopicWatcher {
     under_way: BTreeMap<Epoch, AbortHandle>,
     pending_queries: FuturesUnordered<Abortable<PendingQuery>>,
     /// Gateways whose last query has failed.
-    failed: BTreeMap<Epoch, Backoff>,
+    failed: BTreeMap<Epoch, Retry>,
     directory_meta: DirectoryMeta,
     roster: Roster,
 }
@@ -240,7 +240,7 @@ impl TopicWatcher {
                 .iter()
                 .filter(|(epoch, _)| !self.under_way.contains_key(epoch));
             let due = waiting
-                .map(|(_, backoff)| backoff.retry_at)
+                .map(|(_, retry)| retry.retry_at)
                 .chain(has_newcomers.then(Instant::now));
             let due = due.chain(self.roster.next_departure()).min();
 
@@ -315,7 +315,7 @@ impl TopicWatcher {
                 && self
                     .failed
                     .get(epoch)
-                    .is_none_or(|backoff| backoff.retry_at <= Instant::now())
+                    .is_none_or(|retry| retry.retry_at <= Instant::now())
             {
                 let (query, handle) = abortable(self.ask(presence, *epoch, session));
                 self.pending_queries.push(query);
@@ -355,10 +355,7 @@ impl TopicWatcher {
         };
 
         self.under_way.remove(&epoch);
-        let failures = self
-            .failed
-            .remove(&epoch)
-            .map_or(0, |backoff| backoff.failures);
+        let failures = self.failed.remove(&epoch).map_or(0, |retry| retry.failures);
         let Some(GatewayAnswer::Subscribers {
             version,
             count,
@@ -367,12 +364,12 @@ impl TopicWatcher {
             cursor,
         }) = answer
         else {
-            let pause = random::jittered(WINDOW * (1 << failures.min(DOUBLINGS_MAX)), 0.2);
-            let backoff = Backoff {
+            let pause = random::jittered(BACKOFF.pause_after(failures), 0.2);
+            let retry = Retry {
                 failures: failures.saturating_add(1),
                 retry_at: Instant::now() + pause,
             };
-            self.failed.insert(epoch, backoff);
+            self.failed.insert(epoch, retry);
 
             // The query has spent its cursor, and the next one may reach another carrier.
             if let Some(known) = self.known.get_mut(&epoch) {

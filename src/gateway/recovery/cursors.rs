@@ -106,7 +106,7 @@ pub(crate) enum NoticeKind {
 
 /// Place of a cursor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum CursorPlace {
     At(Position),
     /// The stream begins with a gap, before `last` of the newest messages.
     Unknown {
@@ -127,7 +127,7 @@ pub(crate) struct StreamOpening {
     /// Topic as the client names it, or [`INBOX`].
     pub(crate) name: Arc<str>,
     pub(crate) start: Start,
-    pub(crate) place: Place,
+    pub(crate) place: CursorPlace,
 }
 
 /// Request that has begun streams.
@@ -158,7 +158,7 @@ pub(crate) enum Need {
 #[derive(Debug, Clone)]
 pub(crate) struct Check {
     pub(crate) name: Arc<str>,
-    pub(crate) place: Place,
+    pub(crate) place: CursorPlace,
     pub(crate) need: Need,
     /// Request of the cursor, which a later one can replace meanwhile.
     request: Request,
@@ -202,7 +202,7 @@ enum Phase {
 struct Cursor {
     name: Arc<str>,
     request: Request,
-    place: Place,
+    place: CursorPlace,
     phase: Phase,
     /// Whether every later push finds this client. An earlier look at the head proves nothing.
     is_joined: bool,
@@ -266,11 +266,11 @@ impl Cursors {
         self.remove(&name);
 
         let (phase, floor) = match (start, place) {
-            (Start::Now, Place::At(position)) => (Phase::Starting, position.offset),
-            (Start::Last(_), Place::At(position)) => {
+            (Start::Now, CursorPlace::At(position)) => (Phase::Starting, position.offset),
+            (Start::Last(_), CursorPlace::At(position)) => {
                 (Phase::CatchingUp { recovered: true }, position.offset)
             }
-            (Start::Now, Place::Awaited { .. }) => (Phase::Starting, 0),
+            (Start::Now, CursorPlace::Awaited { .. }) => (Phase::Starting, 0),
             _ => (Phase::CatchingUp { recovered: true }, 0),
         };
         let cursor = Cursor {
@@ -301,7 +301,7 @@ impl Cursors {
             return;
         }
 
-        let place = Place::Unknown {
+        let place = CursorPlace::Unknown {
             reason: GapReason::NoPosition,
             last: 0,
         };
@@ -420,14 +420,15 @@ impl Cursors {
             };
         };
 
-        if !self.cursors[at].is_joined || self.cursors[at].place != Place::At(link.previous()) {
+        if !self.cursors[at].is_joined || self.cursors[at].place != CursorPlace::At(link.previous())
+        {
             self.hold(at, link, push);
             return CursorStep::default();
         }
 
         let is_meant = push.origin != Origin::ForOthers && !self.rejected.contains(&link.position);
         let cursor = &mut self.cursors[at];
-        cursor.place = Place::At(link.position);
+        cursor.place = CursorPlace::At(link.position);
         cursor.is_announced = is_meant;
         CursorStep {
             due: is_meant.then_some(push),
@@ -442,7 +443,8 @@ impl Cursors {
             return;
         }
 
-        if matches!(cursor.place, Place::At(position) if link.position.offset <= position.offset) {
+        if matches!(cursor.place, CursorPlace::At(position) if link.position.offset <= position.offset)
+        {
             let is_unwanted = link.position.offset <= cursor.floor;
             let status = if is_unwanted {
                 TargetStatus::Gone
@@ -469,7 +471,7 @@ impl Cursors {
     /// Takes the early message that follows the cursor, and drops those that it has passed.
     fn successor(&mut self, at: usize) -> Option<Push> {
         let cursor = &mut self.cursors[at];
-        let Place::At(position) = cursor.place else {
+        let CursorPlace::At(position) = cursor.place else {
             return None;
         };
         if cursor.early.is_empty() {
@@ -498,8 +500,9 @@ impl Cursors {
 
     /// Whether a stream has begun without a position of the client, and has had no `synced` yet.
     pub(crate) fn awaits_position(&self) -> bool {
-        let is_new =
-            |cursor: &Cursor| matches!(cursor.place, Place::Awaited { .. }) || cursor.floor > 0;
+        let is_new = |cursor: &Cursor| {
+            matches!(cursor.place, CursorPlace::Awaited { .. }) || cursor.floor > 0
+        };
         self.cursors
             .iter()
             .any(|cursor| cursor.phase != Phase::Live && is_new(cursor))
@@ -564,7 +567,7 @@ impl Cursors {
                 cursor.need = Some(Need::Fresh);
             }
             CheckResult::Start(position) => {
-                cursor.place = Place::At(position);
+                cursor.place = CursorPlace::At(position);
                 cursor.floor = position.offset;
                 cursor.need = Some(Need::Fresh);
                 if cursor.phase == Phase::Starting {
@@ -606,9 +609,9 @@ impl Cursor {
         }
 
         let need = match (self.place, self.goal) {
-            (Place::At(_), _) if self.phase == Phase::Starting => Need::Local,
-            (Place::Unknown { last: 0, .. }, _) if !self.early.is_empty() => Need::Local,
-            (Place::At(position), Some(goal)) if position.offset >= goal => Need::Local,
+            (CursorPlace::At(_), _) if self.phase == Phase::Starting => Need::Local,
+            (CursorPlace::Unknown { last: 0, .. }, _) if !self.early.is_empty() => Need::Local,
+            (CursorPlace::At(position), Some(goal)) if position.offset >= goal => Need::Local,
             (_, Some(_)) => Need::NextPage,
             (_, None) => self.need.take()?,
         };
@@ -630,9 +633,9 @@ impl Cursor {
             .map(|(link, _)| link.previous())
             .min_by_key(|position| position.offset);
         match (self.place, first) {
-            (Place::Unknown { .. }, Some(first)) => self.skip_to(first, notices),
-            (Place::Unknown { .. } | Place::Awaited { .. }, _) => {}
-            (Place::At(_), _) => self.finish(notices),
+            (CursorPlace::Unknown { .. }, Some(first)) => self.skip_to(first, notices),
+            (CursorPlace::Unknown { .. } | CursorPlace::Awaited { .. }, _) => {}
+            (CursorPlace::At(_), _) => self.finish(notices),
         }
     }
 
@@ -654,10 +657,10 @@ impl Cursor {
     }
 
     fn skip_to(&mut self, position: Position, notices: &mut Vec<StreamNotice>) {
-        let reason = match std::mem::replace(&mut self.place, Place::At(position)) {
-            Place::At(_) => GapReason::Lost,
-            Place::Unknown { reason, .. } => reason,
-            Place::Awaited { .. } => GapReason::NoPosition,
+        let reason = match std::mem::replace(&mut self.place, CursorPlace::At(position)) {
+            CursorPlace::At(_) => GapReason::Lost,
+            CursorPlace::Unknown { reason, .. } => reason,
+            CursorPlace::Awaited { .. } => GapReason::NoPosition,
         };
 
         if self.phase != Phase::Live {
@@ -669,7 +672,7 @@ impl Cursor {
 
     /// Tells the client that its stream is not stored.
     fn end(&mut self, notices: &mut Vec<StreamNotice>) {
-        self.place = Place::Unknown {
+        self.place = CursorPlace::Unknown {
             reason: GapReason::NotStored,
             last: 0,
         };
@@ -681,7 +684,7 @@ impl Cursor {
     }
 
     fn notify(&mut self, kind: NoticeKind, notices: &mut Vec<StreamNotice>) {
-        let position = if let Place::At(position) = self.place {
+        let position = if let CursorPlace::At(position) = self.place {
             Some(position)
         } else {
             None

@@ -251,7 +251,7 @@ impl KeyedMessages {
         limits: &PeerLimits,
     ) -> Inheritance {
         let mut inheritance = Inheritance::default();
-        // An earlier release hands over nothing but the replay.
+        // The old gateway may have forgotten the key of a message that is still in the replay.
         let keyed_tails = missed.tails.iter().filter(|tail| tail.is_keyed());
         let mut replay: BTreeMap<_, _> = keyed_tails
             .map(|tail| (id_digest(tail.id()), now + limits.remembered_for))

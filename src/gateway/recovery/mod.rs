@@ -14,9 +14,9 @@
 //! | may have the message | its sender | a repetition, which [`idempotency`] checks |
 //! | joins a cache channel | [`event_cache`] | its subscription |
 //!
-//! All of these ways are released. Use one of them for a new kind of message, and add none. The
-//! sender's side is `recovery` in the package `push`. An outbox and a handle call this code from
-//! their files `resumption`, `undeliverable`, `detached` and `streams`.
+//! Use one of these ways for a new kind of message, and add none. The sender's side is `recovery`
+//! in the package `push`. An outbox and a handle call this code from their files
+//! `resumption`, `undeliverable`, `detached` and `streams`.
 
 pub(crate) mod cursors;
 pub(crate) mod detached;

@@ -289,6 +289,8 @@ impl ReplayBuffer {
 
 #[cfg(test)]
 mod tests {
+    use switchboard_wire::delivery::{Message, Payload};
+
     use super::*;
 
     const LIMITS: BufferLimits = BufferLimits {
@@ -297,13 +299,11 @@ mod tests {
     };
 
     fn tail(n: usize) -> Arc<PushTail> {
-        Arc::new(PushTail::new(
-            &n.to_string(),
-            None,
-            None,
-            ("data", "1"),
-            false,
-        ))
+        Arc::new(PushTail::of(&Message {
+            id: n.to_string().into(),
+            data: Payload::Json("1".into()),
+            ..Message::default()
+        }))
     }
 
     fn buffer(sent: usize, waiting: usize) -> ReplayBuffer {
@@ -378,13 +378,11 @@ mod tests {
         assert!(!buffer.store(tail(7), 100, LIMITS));
         assert_eq!(ids(&buffer.missed(0, 0)), Some(vec![3, 4, 5, 6]));
         let mut large = ReplayBuffer::default();
-        let big = Arc::new(PushTail::new(
-            "1",
-            None,
-            None,
-            ("data", &"1".repeat(5000)),
-            false,
-        ));
+        let big = Arc::new(PushTail::of(&Message {
+            id: "1".into(),
+            data: Payload::Json("1".repeat(5000).into()),
+            ..Message::default()
+        }));
         assert!(
             large.store(Arc::clone(&big), 100, LIMITS),
             "a single message of any size fits"

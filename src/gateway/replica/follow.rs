@@ -2,8 +2,7 @@
 //!
 //! A copy begins with the sessions. A full replica then loads connections and topics page by page.
 //! Each page stands at its revision among the changes, so the copy keeps up with the directory
-//! however long the load takes, and a new watch goes on where the last one ended. A node of an
-//! earlier release sends all topics with the sessions instead, also to a partial replica.
+//! however long the load takes, and a new watch goes on where the last one ended.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,12 +13,11 @@ use switchboard_directory::{Event, Members, Revision};
 use switchboard_peer::WatchItem;
 use switchboard_push::view::{AtRevision, Need};
 use switchboard_runtime::limit::Limit;
+use switchboard_wire::frames::WatcherFrame;
 use switchboard_wire::pages::{LoadPosition, PackedPage, PageKind};
 use switchboard_wire::peer::{FoundUser, FoundUsers, WatchFrame, WatchFrom};
-use switchboard_wire::versions::{LAST_SEEN_STAMPS, PACKED_PAGES, TOPIC_REQUESTS, WATCH_REQUESTS};
-use switchboard_wire::watch::{TopicList, WatchAnswer, WatchRequest};
-use switchboard_wire::watch_frames::{
-    Extended, LAST_SEEN_UNDER_WAY, LastSeenAnswer, LastSeenRequest, WatcherFrame,
+use switchboard_wire::watch::{
+    LAST_SEEN_UNDER_WAY, LastSeenAnswer, LastSeenRequest, TopicList, WatchAnswer, WatchRequest,
 };
 
 use super::last_seen::Questions;
@@ -27,7 +25,6 @@ use super::lookups::{FoundTopics, LOOKUP_NAMES_MAX, Lookup};
 use super::page_window::PageWindow;
 use super::requests::in_requests;
 use super::store::Writer;
-use super::topics::pairs_of;
 use super::{MemberChange, Replica};
 
 /// Maximum stamps in flight that readers wait for. Further readers share the next one.
@@ -41,12 +38,6 @@ const LOOKUPS_UNDER_WAY: Limit = Limit::new("lookups_under_way", 1024);
 pub(super) enum WatchEnd {
     #[error("what was asked for is no longer held; starting again with a snapshot")]
     Compacted,
-    #[error("a node of an earlier release sends no pages; starting again with a snapshot")]
-    NoPages,
-    #[error(
-        "this node and the last one send topics in different ways; starting again with a snapshot"
-    )]
-    OtherTopics,
     #[error(transparent)]
     InvalidPage(#[from] InvalidPage),
     #[error("{0}")]
@@ -73,13 +64,11 @@ pub(super) struct WatchFollower {
     pub(super) replica: Arc<Replica>,
     shown: Writer,
     aside: Option<PendingSnapshot>,
-    /// Snapshot with which the watch begins, until it is complete.
-    snapshot: Option<WatchFrom>,
-    /// Version of the protocol in the current watch.
-    version: u8,
+    /// Whether the watch begins with a snapshot that is not complete yet.
+    needs_snapshot: bool,
     /// Requests that wait to be sent.
     pub(super) outgoing: Outgoing,
-    /// Load of a full replica, from a node with packed pages.
+    /// Load of a full replica.
     pages: Option<PageWindow>,
     /// Stamps, their questions and lookups without an answer, in order.
     stamps: VecDeque<u64>,
@@ -96,11 +85,11 @@ pub(super) struct Outgoing(pub(super) VecDeque<WatcherFrame>);
 
 impl Outgoing {
     fn push_back(&mut self, request: WatchRequest) {
-        self.0.push_back(Extended::Other(request));
+        self.0.push_back(request.into());
     }
 
     fn extend(&mut self, requests: impl IntoIterator<Item = WatchRequest>) {
-        self.0.extend(requests.into_iter().map(Extended::Other));
+        self.0.extend(requests.into_iter().map(WatcherFrame::from));
     }
 }
 
@@ -116,8 +105,7 @@ impl WatchFollower {
             shown: replica.empty(),
             replica,
             aside: None,
-            snapshot: Some(WatchFrom::Sessions),
-            version: 0,
+            needs_snapshot: true,
             outgoing: Outgoing::default(),
             pages: None,
             stamps: VecDeque::new(),
@@ -155,75 +143,42 @@ impl WatchFollower {
             self.aside = None;
         }
 
-        self.snapshot
-            .unwrap_or_else(|| WatchFrom::After(self.writer().store.revision()))
+        if self.needs_snapshot {
+            WatchFrom::Sessions
+        } else {
+            WatchFrom::After(self.writer().store.revision())
+        }
     }
 
-    /// Makes the first requests of a watch with this version of the protocol.
-    pub(super) fn open(&mut self, version: u8) -> Result<(), WatchEnd> {
-        self.version = version;
+    /// Makes the first requests of a watch.
+    pub(super) fn open(&mut self) {
         self.replica.requests.begin_watch();
-        self.open_topics()?;
 
-        let (needs_pages, after) = match self.snapshot {
-            Some(from) => (from == WatchFrom::Sessions, None),
-            None => (!self.writer().store.is_whole(), self.writer().loaded_to),
-        };
-        if self.replica.users_max.is_some() {
+        if self.replica.users_max.is_none() {
+            self.pages = self.load_position().map(PageWindow::new);
+        } else if !self.needs_snapshot {
             // The new node does not know yet which users and topics this replica holds.
-            let held: Vec<_> = if self.snapshot.is_some() {
-                Vec::new()
-            } else {
-                self.writer().held().cloned().collect()
-            };
+            let held: Vec<_> = self.writer().held().cloned().collect();
             self.outgoing.extend(in_requests(&held, WatchRequest::Keep));
-        } else if needs_pages && version >= PACKED_PAGES {
-            // The topics follow from their start.
-            self.pages = Some(PageWindow::new(LoadPosition::Connections(after)));
-        } else if needs_pages && version >= WATCH_REQUESTS {
-            self.outgoing.push_back(WatchRequest::Load(after));
-        } else if needs_pages {
-            self.restart_from(WatchFrom::Snapshot);
-            return Err(WatchEnd::NoPages);
         }
 
         self.collect();
-        Ok(())
     }
 
-    /// Makes the next watch begin with a snapshot.
-    fn restart_from(&mut self, snapshot: WatchFrom) {
-        self.snapshot = Some(snapshot);
-        self.aside = None;
-    }
-
-    /// Asks for the next page of topics, if a full replica lacks some.
-    fn open_topics(&mut self) -> Result<(), WatchEnd> {
-        let asks = self.version >= TOPIC_REQUESTS;
-        let is_full = self.replica.users_max.is_none();
-        let (has_all, after) = match self.snapshot {
-            Some(_) => (!asks, None),
-            None => (
-                self.writer().store.has_all_topics(),
-                self.writer().topics_loaded_to.clone(),
-            ),
-        };
-
-        match (has_all, asks) {
-            (false, true) if is_full && self.version >= PACKED_PAGES => {
-                self.pages = Some(PageWindow::new(LoadPosition::Topics(after)));
-            }
-            (false, true) if is_full => self.outgoing.push_back(WatchRequest::LoadTopics(after)),
-            (true, true) if is_full => {}
-            (true, false) | (false, true) => {}
-            // A partial replica must not go on with all topics, and a node of an earlier release
-            // can't supply missing ones.
-            (true, true) | (false, false) => {
-                self.restart_from(WatchFrom::Sessions);
-                return Err(WatchEnd::OtherTopics);
-            }
+    /// Position at which the load of a full replica goes on; `None` if the load is complete.
+    fn load_position(&mut self) -> Option<LoadPosition> {
+        if self.needs_snapshot {
+            return Some(LoadPosition::Connections(None));
         }
-        Ok(())
+
+        let writer = self.writer();
+        if !writer.store.is_whole() {
+            Some(LoadPosition::Connections(writer.loaded_to))
+        } else if !writer.store.has_all_topics() {
+            Some(LoadPosition::Topics(writer.topics_loaded_to.clone()))
+        } else {
+            None
+        }
     }
 
     /// Lets the node leave out the changes that a partial replica of this gateway does not need.
@@ -246,13 +201,12 @@ impl WatchFollower {
         }
 
         // A reader queues its questions first, and then waits for a later stamp.
-        let has_room =
-            self.version >= LAST_SEEN_STAMPS && self.questions.len() < LAST_SEEN_UNDER_WAY;
+        let has_room = self.questions.len() < LAST_SEEN_UNDER_WAY;
         if let Some(questions) = self.replica.last_seen.take().filter(|_| has_room) {
             let users = questions.users.clone();
             self.outgoing
                 .0
-                .push_back(Extended::LastSeen(LastSeenRequest { stamp, users }));
+                .push_back(WatcherFrame::LastSeen(LastSeenRequest { stamp, users }));
             self.questions.push_back(questions);
         } else {
             self.outgoing.push_back(WatchRequest::Stamp(stamp));
@@ -272,10 +226,10 @@ impl WatchFollower {
         if let Some(window) = &mut self.pages
             && let Some(request) = window.fill(Duration::from_nanos(self.replica.now()))
         {
-            self.outgoing.0.push_back(Extended::Page(request));
+            self.outgoing.0.push_back(WatcherFrame::Page(request));
         }
 
-        if self.snapshot.is_none() {
+        if !self.needs_snapshot {
             let pins = self.replica.requests.take_new_topic_pins().into_iter();
             let store = &self.writer().store;
             let missing: Vec<_> = pins.filter(|topic| !store.holds_topic(topic)).collect();
@@ -298,18 +252,14 @@ impl WatchFollower {
     fn send(&mut self, lookup: Lookup) {
         let keep = self.replica.users_max.is_some();
         let request = match &lookup {
-            Lookup::Users { whom, .. } if self.version >= WATCH_REQUESTS => WatchRequest::Find {
+            Lookup::Users { whom, .. } => WatchRequest::Find {
                 whom: whom.clone(),
                 keep,
             },
-            Lookup::Topics { topics, need, .. } if self.version >= TOPIC_REQUESTS => {
-                WatchRequest::FindTopics {
-                    topics: topics.clone(),
-                    keep: keep && *need == Need::Recurring,
-                }
-            }
-            // The node is too old for this lookup. Dropping it ends the wait of its asker.
-            _ => return,
+            Lookup::Topics { topics, need, .. } => WatchRequest::FindTopics {
+                topics: topics.clone(),
+                keep: keep && *need == Need::Recurring,
+            },
         };
 
         self.outgoing.push_back(request);
@@ -322,45 +272,10 @@ impl WatchFollower {
             WatchItem::Frame(frame) => return self.take_frame(frame),
             WatchItem::Page(page) => return self.take_page(&page),
             WatchItem::LastSeen(answer) => self.take_last_seen(answer),
-            WatchItem::Answer(WatchAnswer::Page {
-                revision,
-                connections,
-                more,
-            }) => {
-                let writer = self.writer();
-                writer.advance(revision);
-                writer.load_connections(&connections[..].into());
-
-                let after = writer.loaded_to;
-                if more {
-                    self.outgoing.push_back(WatchRequest::Load(after));
-                } else {
-                    writer.end_load();
-                }
-                self.show_if_newer();
-            }
             WatchItem::Answer(WatchAnswer::Found { users, former }) => {
                 self.replica.departed.learn(users.revision, &former);
                 self.hold(&users);
                 self.answer(Some(users));
-            }
-            WatchItem::Answer(WatchAnswer::TopicPage {
-                revision,
-                mut topics,
-                more,
-            }) => {
-                let writer = self.writer();
-                writer.advance(revision);
-                writer.load_topics(&pairs_of(&topics));
-                writer.topics_loaded_to = topics.pop().map(|(name, _)| name);
-
-                let after = writer.topics_loaded_to.clone();
-                if more {
-                    self.outgoing.push_back(WatchRequest::LoadTopics(after));
-                } else {
-                    writer.end_topics();
-                }
-                self.show_if_newer();
             }
             WatchItem::Answer(WatchAnswer::FoundTopics {
                 revision,
@@ -427,29 +342,14 @@ impl WatchFollower {
 
     fn take_frame(&mut self, frame: WatchFrame) -> Result<(), WatchEnd> {
         match frame {
-            WatchFrame::SnapshotChunk {
-                sessions,
-                drains,
-                connections,
-            } => {
-                self.aside().writer.load_sessions(sessions, drains);
-                self.aside()
-                    .writer
-                    .load_connections(&connections[..].into());
-            }
+            WatchFrame::SnapshotSessions {
+                sessions, drains, ..
+            } => self.aside().writer.load_sessions(sessions, drains),
             WatchFrame::SnapshotAttachments(attachments) => {
                 self.aside().writer.load_attachments(attachments)
             }
-            WatchFrame::SnapshotTopics(topics) => {
-                self.aside().writer.load_topics(&pairs_of(&topics))
-            }
             WatchFrame::SnapshotEnd { revision } => {
-                if self.snapshot.take() == Some(WatchFrom::Snapshot) {
-                    self.aside().writer.end_load();
-                }
-                if self.version < TOPIC_REQUESTS {
-                    self.aside().writer.end_topics();
-                }
+                self.needs_snapshot = false;
 
                 // A partial replica learns the former connections of each user with its lookup.
                 if self.replica.users_max.is_none() {
@@ -499,7 +399,8 @@ impl WatchFollower {
                 }
             }
             WatchFrame::Compacted { .. } => {
-                self.restart_from(WatchFrom::Sessions);
+                self.needs_snapshot = true;
+                self.aside = None;
                 return Err(WatchEnd::Compacted);
             }
             WatchFrame::Ended { why } => return Err(WatchEnd::Node(why)),

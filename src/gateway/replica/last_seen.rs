@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use switchboard_api::{OfflineUser, OfflineUsers};
 use switchboard_runtime::lock::Lock;
-use switchboard_wire::watch_frames::LastSeenAnswer;
+use switchboard_wire::watch::LastSeenAnswer;
 use tokio::sync::oneshot;
 
 use super::Replica;
@@ -34,7 +34,7 @@ struct Asker {
 }
 
 impl Replica {
-    /// See [`switchboard_api::Backend::offline_at_next_read`].
+    /// See [`switchboard_api::GatewayRole::offline_at_next_read`].
     pub(crate) fn offline_at_next_read(
         &self,
         users: &[Arc<str>],

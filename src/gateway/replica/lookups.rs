@@ -34,7 +34,7 @@ const TOPIC_PATIENCE: Duration = Duration::from_secs(1);
 /// Connections of each requested user.
 type Located = Vec<AtRevision<Vec<LocatedConnection>>>;
 
-/// Lookup that waits for the watch. The watch of an earlier release drops it.
+/// Lookup that waits for the watch.
 #[derive(Debug)]
 pub(super) enum Lookup {
     Users {

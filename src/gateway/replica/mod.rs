@@ -61,7 +61,7 @@ use switchboard_push::view::{
     Sessions, View, Waiters,
 };
 use switchboard_runtime::clock;
-use switchboard_wire::delivery::Batch;
+use switchboard_wire::delivery::SmallList;
 use switchboard_wire::peer::Who;
 
 /// Copy of the directory that follows a watch.
@@ -426,7 +426,7 @@ impl View for Replica {
         })
     }
 
-    fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<Batch<Endpoints>> {
+    fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<SmallList<Endpoints>> {
         let all = self.store.load().endpoints(whom)?;
         for at in &all {
             self.metrics

@@ -19,7 +19,7 @@ use switchboard_push::view::{
     LocatedConnection, SessionLoad, Sessions, Waiters,
 };
 use switchboard_runtime::lock::ReadMostly;
-use switchboard_wire::delivery::Batch;
+use switchboard_wire::delivery::SmallList;
 use switchboard_wire::peer::Who;
 
 use super::lru::{CachedNames, EvictionOrder};
@@ -124,7 +124,7 @@ impl Store {
     pub(super) fn endpoints(
         &self,
         whom: &mut dyn Iterator<Item = Who>,
-    ) -> Option<Batch<Endpoints>> {
+    ) -> Option<SmallList<Endpoints>> {
         let state = self.state.read();
         let endpoint = |id: ConnectionId, granted, device| {
             Some(Endpoint {
@@ -135,14 +135,14 @@ impl Store {
             })
         };
 
-        let mut all = Batch::with_capacity(whom.size_hint().1.unwrap_or_default());
+        let mut all = SmallList::with_capacity(whom.size_hint().1.unwrap_or_default());
         let mut left = ENDPOINTS_AT_ONCE;
         for who in whom {
             left = left.checked_sub(all.last().map_or(0, |found: &Endpoints| found.value.len()))?;
             all.push(match who {
                 Who::Holder(id) => self.connection_in(&state, id)?.endpoints(),
                 Who::User(user) if self.uses(&user) => {
-                    let mut value = Batch::new();
+                    let mut value = SmallList::new();
                     state.connections.grants_of(&user, |id, granted, device| {
                         if let Some(endpoint) = endpoint(id, granted, device) {
                             value.push(endpoint);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use switchboard_directory::{Connection, ConnectionId, Epoch, Members, Revision};
 use switchboard_peer::WatchItem;
 use switchboard_push::view::{AtRevision, Drains, NameChanges, Need, View};
+use switchboard_wire::frames::WatcherFrame;
 use switchboard_wire::peer::{WatchFrom, Who};
-use switchboard_wire::watch_frames::WatcherFrame;
 use tokio::sync::oneshot;
 
 use super::Replica;
@@ -37,12 +37,10 @@ impl LoneReplica {
         self.follower.begin()
     }
 
-    /// Starts a watch at a node with this version of the protocol. Returns `false` if the watch
-    /// can't go on.
-    pub fn open(&mut self, version: u8, gateway: &str) -> bool {
-        let goes_on = self.follower.open(version).is_ok();
+    /// Starts a watch for this gateway.
+    pub fn open(&mut self, gateway: &str) {
+        self.follower.open();
         self.follower.filter(gateway.into());
-        goes_on
     }
 
     /// Applies a frame. Returns `false` if the watch can't go on.

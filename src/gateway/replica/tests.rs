@@ -9,9 +9,10 @@ use switchboard_directory::{
 };
 use switchboard_peer::WatchItem;
 use switchboard_push::view::{FreshnessError, SessionLoad, View};
+use switchboard_wire::frames::WatcherFrame;
+use switchboard_wire::pages::{PackedPage, PageKind};
 use switchboard_wire::peer::{WatchFrame, WatchFrom};
-use switchboard_wire::versions::LAST_SEEN_STAMPS;
-use switchboard_wire::watch_frames::{Extended, LastSeenAnswer};
+use switchboard_wire::watch::LastSeenAnswer;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use super::Replica;
@@ -41,7 +42,7 @@ impl RandomDirectory {
     }
 
     /// Applies one more log entry, and returns its frame.
-    fn step(&mut self) -> WatchFrame {
+    fn step(&mut self) -> WatchItem {
         let revision = self.directory.revision() + 1;
         let count = self.rng.usize(1..4);
         let mut opened = false;
@@ -49,11 +50,11 @@ impl RandomDirectory {
         let applied = self
             .directory
             .apply(revision, &Entry { at_ms: 0, commands });
-        WatchFrame::Events {
+        WatchItem::Frame(WatchFrame::Events {
             revision,
             at_ms: 0,
             events: applied.events,
-        }
+        })
     }
 
     fn command(&mut self, opened: &mut bool) -> Command {
@@ -127,41 +128,41 @@ impl RandomDirectory {
         }
     }
 
-    /// Frames of a snapshot, in small chunks.
-    fn snapshot(&self) -> Vec<WatchFrame> {
+    /// Frames of a snapshot, and a page with all connections.
+    fn snapshot(&self) -> Vec<WatchItem> {
         let sessions = self
             .directory
             .sessions()
             .map(|live| (live.epoch, Arc::clone(live.session)))
-            .collect();
-        let connections: Vec<_> = self
-            .directory
-            .scan(None)
-            .map(|l| (l.id, Arc::clone(&l.connection)))
             .collect();
         let drains = self
             .directory
             .drains()
             .map(|(gateway, mark)| (Arc::clone(gateway), mark.clone()))
             .collect();
-        let mut frames = vec![WatchFrame::SnapshotChunk {
-            sessions,
-            drains,
-            connections: Vec::new(),
-        }];
-        for chunk in connections.chunks(3) {
-            let sessions = Vec::new();
-            let drains = Vec::new();
-            frames.push(WatchFrame::SnapshotChunk {
+        let revision = self.directory.revision();
+        let page = |kind, records: Vec<u8>| {
+            WatchItem::Page(PackedPage {
+                revision,
+                kind,
+                more: false,
+                records: records.into(),
+            })
+        };
+
+        let mut connections = Vec::new();
+        self.directory
+            .pack_connections(None, 1 << 30, &mut connections);
+        vec![
+            WatchItem::Frame(WatchFrame::SnapshotSessions {
                 sessions,
                 drains,
-                connections: chunk.to_vec(),
-            });
-        }
-        frames.push(WatchFrame::SnapshotEnd {
-            revision: self.directory.revision(),
-        });
-        frames
+                reserved: None,
+            }),
+            WatchItem::Frame(WatchFrame::SnapshotEnd { revision }),
+            page(PageKind::Connections, connections),
+            page(PageKind::Topics, Vec::new()),
+        ]
     }
 
     fn check(&self, replica: &Replica, why: &str) {
@@ -218,20 +219,13 @@ impl RandomDirectory {
 
 fn replica() -> (Arc<Replica>, WatchFollower) {
     let replica = Arc::new(Replica::alone(ReplicaMode::Full));
-    let mut follower = WatchFollower::new(Arc::clone(&replica));
-    meet_earlier_release(&mut follower);
+    let follower = WatchFollower::new(Arc::clone(&replica));
     (replica, follower)
 }
 
-/// Makes the follower ask for a whole snapshot. The agreement tests load pages.
-fn meet_earlier_release(follower: &mut WatchFollower) {
-    assert_eq!(follower.begin(), WatchFrom::Sessions);
-    assert_eq!(follower.open(0), Err(WatchEnd::NoPages));
-}
-
-fn take_all(follower: &mut WatchFollower, frames: Vec<WatchFrame>) {
+fn take_all(follower: &mut WatchFollower, frames: Vec<WatchItem>) {
     for frame in frames {
-        follower.take(WatchItem::Frame(frame)).unwrap();
+        follower.take(frame).unwrap();
     }
 }
 
@@ -243,12 +237,12 @@ fn a_replica_shows_what_the_directory_shows_at_every_revision() {
             world.step();
         }
         let (replica, mut follower) = replica();
-        assert_eq!(follower.begin(), WatchFrom::Snapshot);
+        assert_eq!(follower.begin(), WatchFrom::Sessions);
         take_all(&mut follower, world.snapshot());
         world.check(&replica, "after the snapshot");
         for step in 0..120 {
             let frame = world.step();
-            follower.take(WatchItem::Frame(frame)).unwrap();
+            follower.take(frame).unwrap();
             if world.rng.bool() {
                 follower.reclaim(2);
             }
@@ -268,15 +262,14 @@ fn a_new_snapshot_replaces_what_is_shown_only_when_it_is_complete_and_not_older(
         world.step();
     }
     let old = world.snapshot();
-    let missed: Vec<WatchFrame> = (0..20).map(|_| world.step()).collect();
+    let missed: Vec<WatchItem> = (0..20).map(|_| world.step()).collect();
     let (replica, mut follower) = replica();
     take_all(&mut follower, world.snapshot());
     assert_eq!(
         follower.take(WatchItem::Frame(WatchFrame::Compacted { oldest: 1 })),
         Err(WatchEnd::Compacted)
     );
-    meet_earlier_release(&mut follower);
-    assert_eq!(follower.begin(), WatchFrom::Snapshot);
+    assert_eq!(follower.begin(), WatchFrom::Sessions);
     // The next node lags behind: its snapshot is older than the shown state.
     take_all(&mut follower, old);
     world.check(&replica, "an older snapshot stays aside");
@@ -285,7 +278,7 @@ fn a_new_snapshot_replaces_what_is_shown_only_when_it_is_complete_and_not_older(
     take_all(&mut follower, missed);
     world.check(&replica, "caught up");
     let frame = world.step();
-    follower.take(WatchItem::Frame(frame)).unwrap();
+    follower.take(frame).unwrap();
     world.check(&replica, "and goes on");
 }
 
@@ -297,10 +290,10 @@ fn a_broken_snapshot_is_forgotten() {
     }
     let (replica, mut follower) = replica();
     let mut frames = world.snapshot();
-    frames.truncate(2);
+    frames.truncate(1);
     take_all(&mut follower, frames);
     assert!(!replica.is_loaded());
-    assert_eq!(follower.begin(), WatchFrom::Snapshot);
+    assert_eq!(follower.begin(), WatchFrom::Sessions);
     world.step();
     take_all(&mut follower, world.snapshot());
     world.check(&replica, "the second snapshot alone");
@@ -309,7 +302,7 @@ fn a_broken_snapshot_is_forgotten() {
 #[test]
 fn what_was_applied_before_is_not_applied_again() {
     let mut world = RandomDirectory::new(5);
-    let frames: Vec<WatchFrame> = (0..30).map(|_| world.step()).collect();
+    let frames: Vec<WatchItem> = (0..30).map(|_| world.step()).collect();
     let (replica, mut follower) = replica();
     take_all(&mut follower, world.snapshot());
     take_all(&mut follower, frames);
@@ -329,11 +322,11 @@ fn a_stamp_asks_for_the_offline_users_and_answers_for_those_who_stay_so() {
         let (replica, mut follower) = replica();
         take_all(&mut follower, world.snapshot());
         follower.begin();
-        follower.open(LAST_SEEN_STAMPS).unwrap();
+        follower.open();
 
         let mut answers = [&users[..], &users[2..]].map(|some| replica.offline_at_next_read(some));
         follower.stamp(true);
-        let Some(Extended::LastSeen(request)) = follower.outgoing.0.pop_back() else {
+        let Some(WatcherFrame::LastSeen(request)) = follower.outgoing.0.pop_back() else {
             panic!("the stamp has no users");
         };
         let is_offline =
@@ -366,21 +359,19 @@ fn a_stamp_asks_for_the_offline_users_and_answers_for_those_who_stay_so() {
 }
 
 #[test]
-fn questions_end_with_their_watch_and_are_not_sent_to_an_earlier_release() {
+fn questions_end_with_their_watch() {
     let (replica, mut follower) = replica();
     take_all(&mut follower, RandomDirectory::new(1).snapshot());
 
-    for version in [LAST_SEEN_STAMPS - 1, LAST_SEEN_STAMPS] {
-        follower.begin();
-        follower.open(version).unwrap();
-        let mut answer = replica.offline_at_next_read(&["nobody".into()]).unwrap();
-        follower.stamp(true);
-        let has_users = matches!(follower.outgoing.0.back(), Some(Extended::LastSeen(_)));
-        assert_eq!(has_users, version == LAST_SEEN_STAMPS);
+    follower.begin();
+    follower.open();
+    let mut answer = replica.offline_at_next_read(&["nobody".into()]).unwrap();
+    follower.stamp(true);
+    let sent = follower.outgoing.0.back();
+    assert!(matches!(sent, Some(WatcherFrame::LastSeen(_))), "{sent:?}");
 
-        follower.begin();
-        assert_eq!(answer.try_recv().unwrap_err(), TryRecvError::Closed);
-    }
+    follower.begin();
+    assert_eq!(answer.try_recv().unwrap_err(), TryRecvError::Closed);
 }
 
 #[tokio::test(start_paused = true)]
@@ -463,7 +454,7 @@ fn readers_see_whole_revisions_while_the_writer_works() {
     let stop = AtomicBool::new(false);
     // Connections that a reader has to see, by revision.
     let mut expected = vec![(world.directory.revision(), users_shown(&world))];
-    let frames: Vec<WatchFrame> = (0..effort(1000, 3000))
+    let frames: Vec<WatchItem> = (0..effort(1000, 3000))
         .map(|_| {
             let frame = world.step();
             expected.push((world.directory.revision(), users_shown(&world)));

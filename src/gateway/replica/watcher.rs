@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use switchboard_deadline::Backoff;
 use switchboard_peer::{Directory, WatchStream};
 use switchboard_push::view::View;
 use switchboard_runtime::random;
@@ -39,11 +40,10 @@ async fn run(
 ) -> Result<(), WatchEnd> {
     let lost = |error: std::io::Error| WatchEnd::Node(error.to_string());
     let replica = Arc::clone(&follower.replica);
-    let node = watch.stamper();
+    let node = watch.sender();
 
-    let version = watch.version();
-    tracing::debug!(version, revision = replica.revision(), "a watch begins");
-    follower.open(version)?;
+    tracing::debug!(revision = replica.revision(), "a watch begins");
+    follower.open();
     follower.filter(Arc::clone(gateway));
     follower.stamp(true);
 
@@ -51,7 +51,7 @@ async fn run(
     loop {
         follower.collect();
         while let Some(frame) = follower.outgoing.0.front()
-            && node.try_frame(frame)
+            && node.try_send(frame)
         {
             follower.outgoing.0.pop_front();
         }
@@ -99,13 +99,13 @@ pub(crate) async fn follow(
     stop: CancellationToken,
 ) {
     let mut follower = WatchFollower::new(Arc::clone(&replica)).with_listener(on_news);
-    let mut pause = PAUSE_MIN;
+    let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
 
     let endless = async {
         loop {
             let before = replica.revision();
             let began = Instant::now();
-            match directory.open_watch(follower.begin(), true).await {
+            match directory.watch(follower.begin()).await {
                 Ok(watch) => {
                     let node = watch.node().to_owned();
                     let span = tracing::debug_span!("watch", %node);
@@ -140,12 +140,10 @@ pub(crate) async fn follow(
 
             // A node without a majority holds a watch for a while, and serves it as soon as it can.
             let was_useful = replica.revision() > before || began.elapsed() >= PAUSE_MAX;
-            pause = if was_useful {
-                PAUSE_MIN
-            } else {
-                (pause * 2).min(PAUSE_MAX)
-            };
-            sleep(random::jittered(pause, 0.5)).await;
+            if was_useful {
+                backoff.reset();
+            }
+            sleep(random::jittered(backoff.next_pause(), 0.5)).await;
         }
     };
 

@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use switchboard_deadline::Backoff;
 use switchboard_directory::{
     Batch, BatchDone, BatchRefused, ConnectionId, Epoch, MemberRules, Op, OpOutcome, OpRefused,
     Policy, Reason, Register, Release, Serial, limits,
@@ -124,7 +125,8 @@ pub(crate) struct Registrar<A> {
     waiting_since: Option<Instant>,
     under_way: VecDeque<SentBatch>,
     asked: FuturesUnordered<BoxFuture<'static, (u64, Result<Answer, Failure>)>>,
-    failures: u32,
+    /// Pauses before unanswered batches are sent again.
+    backoff: Backoff,
     resend_at: Option<Instant>,
     idle: Vec<oneshot::Sender<()>>,
 }
@@ -188,7 +190,7 @@ impl<A: DirectoryClient> Registrar<A> {
             waiting_since: None,
             under_way: VecDeque::new(),
             asked: FuturesUnordered::new(),
-            failures: 0,
+            backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
             resend_at: None,
             idle: Vec::new(),
         }
@@ -524,7 +526,7 @@ impl<A: DirectoryClient> Registrar<A> {
         match result {
             Ok(_) if seq == PROBE => self.takeovers.is_probing = false,
             Ok(Answer::Batch(Ok(done))) => {
-                self.failures = 0;
+                self.backoff.reset();
                 if let Some(sent) = self.under_way.iter_mut().find(|sent| sent.seq() == seq) {
                     sent.done = Some(done);
                 }
@@ -615,11 +617,7 @@ impl<A: DirectoryClient> Registrar<A> {
         self.asked.clear();
         self.takeovers.is_probing = false;
 
-        // The limit of the exponent only keeps the shift from overflowing.
-        let pause = PAUSE_MIN
-            .saturating_mul(1 << self.failures.min(10))
-            .min(PAUSE_MAX);
-        self.failures += 1;
+        let pause = self.backoff.next_pause();
         self.resend_at = Some(Instant::now() + random::jittered(pause, 0.5));
     }
 
@@ -673,7 +671,7 @@ impl<A: DirectoryClient> Registrar<A> {
         self.members.forget();
         self.waiting_since = None;
         self.resend_at = None;
-        self.failures = 0;
+        self.backoff.reset();
         self.last_seq = 0;
     }
 

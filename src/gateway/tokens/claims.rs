@@ -248,7 +248,7 @@ impl Claims {
         }
 
         let subscribe = self.texts("subscribe")?;
-        // Tokens for earlier releases may use these claims for something else.
+        // An issuer may use these claims for something else. Then they grant nothing.
         let publish = self.texts("publish").unwrap_or_default();
         let follow = self.texts("follow").unwrap_or_default();
 

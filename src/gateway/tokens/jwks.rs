@@ -12,7 +12,7 @@ use metrics::counter;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::file_changes::Contents;
 use switchboard_runtime::net::http::{Client, ClientError, without_secrets};
-use switchboard_runtime::net::{LogThrottle, TextFileError, decode_text, load_text};
+use switchboard_runtime::net::{LogThrottle, NoText, TextFileError, decode_document, load_text};
 use switchboard_runtime::{random, threads};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -64,7 +64,7 @@ pub enum JwksError {
     #[error("the answer was {0}")]
     Status(StatusCode),
     /// The answer is not text.
-    #[error("the answer is no text in UTF-8 or UTF-16")]
+    #[error("the answer is {NoText}")]
     Encoding,
     /// The text has no usable keys.
     #[error(transparent)]
@@ -243,7 +243,7 @@ impl JwksLocation {
                     return Err(JwksError::Status(answer.status));
                 }
 
-                let text = decode_text(&answer.body).ok_or(JwksError::Encoding)?;
+                let text = decode_document(&answer.body).map_err(|NoText| JwksError::Encoding)?;
                 Ok(KeySet::jwks(text.as_bytes(), false)?)
             }
         }

@@ -12,7 +12,7 @@ use p256::pkcs8::der::{Reader, SliceReader};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use switchboard_runtime::net::{decode_marked, read_bytes};
+use switchboard_runtime::net::{decode_text, read_bytes};
 use switchboard_runtime::secret_file::{SecretFileError, without_filler};
 
 use super::signatures::without_zeros;
@@ -135,7 +135,8 @@ impl Secret {
 
     fn new(bytes: &[u8]) -> Self {
         // A secret can be any bytes. Only a byte-order mark shows that they are text.
-        let mut line = decode_marked(bytes).map_or_else(|| bytes.to_vec(), String::into_bytes);
+        let mut line =
+            decode_text(bytes).map_or_else(|_| bytes.to_vec(), |text| text.as_bytes().to_vec());
         for end in [b'\n', b'\r'] {
             line.pop_if(|last| *last == end);
         }

@@ -17,7 +17,7 @@ use switchboard_push::trace::{Trace, UPSTREAM_LOG, log_hop, log_traced};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::http::{ClientError, Response};
-use switchboard_wire::bodies::{AdmissionBody, InApp};
+use switchboard_wire::http::{AdmissionBody, InApp};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 

@@ -32,7 +32,7 @@ use switchboard_directory::{ConnectionId, Serial, scope};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::attempts::AttemptPace;
 use switchboard_runtime::task_set::TaskSet;
-use switchboard_wire::bodies::{UpstreamBody, UpstreamKind};
+use switchboard_wire::http::{UpstreamBody, UpstreamKind};
 use tokio::time::sleep;
 
 use crate::connection::handle::Handle;

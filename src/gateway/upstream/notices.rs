@@ -14,7 +14,7 @@ use switchboard_directory::{ConnectionId, Epoch, Reason, Serial, scope};
 use switchboard_push::trace::{UPSTREAM_LOG, log_hop};
 use switchboard_runtime::net::http::{ClientError, Response};
 use switchboard_runtime::{clock, random};
-use switchboard_wire::bodies::{InApp, UpstreamBody, UpstreamKind};
+use switchboard_wire::http::{InApp, UpstreamBody, UpstreamKind};
 use tokio::time::{Instant, sleep};
 
 use super::ordered_queue::PostKind;

@@ -10,8 +10,8 @@ use serde_json::value::RawValue;
 use switchboard_directory::{ConnectionId, scope};
 use switchboard_push::trace::{Trace, UPSTREAM_LOG, log_hop};
 use switchboard_push::view::View;
-use switchboard_wire::bodies::{InApp, UpstreamBody, UpstreamKind};
 use switchboard_wire::client::{RawValueEq, ServerFrame};
+use switchboard_wire::http::{InApp, UpstreamBody, UpstreamKind};
 use tokio::time::Instant;
 
 use super::ordered_queue::{PostKind, QueueFull};
@@ -129,7 +129,7 @@ pub(super) async fn post(upstream: &Upstream, message: Message) {
     let answer = match (outcome, message.sent.id) {
         (Ok(_), None) => return,
         (Ok(data), Some(re)) => {
-            let data = data.map(|data| Box::new(RawValueEq(data)));
+            let data = data.map(|data| Box::new(RawValueEq::from(data)));
             ServerFrame::Ok {
                 re: Box::new(re),
                 revision: upstream.replica.revision(),

@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use switchboard_runtime::net::http::{ClientError, Response};
-use switchboard_wire::bodies::{UpstreamAnswer, UpstreamError, UpstreamRefusal};
+use switchboard_wire::http::{UpstreamAnswer, UpstreamError, UpstreamRefusal};
 
 /// Maximum length in bytes of an error code from the service.
 const CODE_BYTES_MAX: usize = 64;

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, ready};
 use switchboard_api::nodes::NodeClients;
 use switchboard_api::{
-    Backend, Backup, Feed, FeedError, FeedRequest, History, OpenBatches, StateError,
-    StateHashRequest, TopicsRequest, offline_causes,
+    AccessBackend, Backend, BackendRole, Backup, DeliveryBackend, DirectoryBackend, Feed,
+    FeedError, FeedRequest, History, NodeRole, OpenBatches, StateError, StateHashRequest,
+    TopicsRequest, offline_causes,
 };
 use switchboard_deadline::Deadline;
 use switchboard_directory::{
-    ApiKey, Apps, Directory, Epoch, KeyHash, MemberRules, Revision, Session, Topic,
+    ApiKey, Apps, Directory, Epoch, KeyHash, MemberRules, Members, Revision, Session, Topic,
 };
 use switchboard_peer as client;
 use switchboard_push::early_results::OnEarlyResults;
@@ -23,9 +24,9 @@ use switchboard_push::{
 };
 use switchboard_raft::Space;
 use switchboard_runtime::clock::millis;
-use switchboard_wire::bodies::{Info, SnapshotTaken, StateHash, cluster_id};
-use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
+use switchboard_wire::delivery::{Delivery, DeliveryFailure, DeliveryResult, SmallList};
 use switchboard_wire::detached::ExplicitEnd;
+use switchboard_wire::http::{Info, SnapshotTaken, StateHash, cluster_id};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, MissedPushes, Who};
 use switchboard_wire::process_report::ProcessReport;
 use switchboard_wire::request::DirectoryRequest;
@@ -83,8 +84,8 @@ impl Local for NoSockets {
         deliveries: &[Delivery],
         _entered: impl FnOnce() + Send,
         _on_early: OnEarlyResults<'_>,
-    ) -> Batch<DeliveryResult> {
-        Batch::from_elem(DeliveryFailure::NotSent.into(), deliveries.len())
+    ) -> SmallList<DeliveryResult> {
+        SmallList::from_elem(DeliveryFailure::NotSent.into(), deliveries.len())
     }
 }
 
@@ -108,8 +109,8 @@ impl NodeBackend {
 }
 
 impl Backend for NodeBackend {
-    fn view(&self) -> &dyn View {
-        &*self.view
+    fn role(&self) -> BackendRole<'_> {
+        BackendRole::Node(self)
     }
 
     fn info(&self) -> Info {
@@ -126,28 +127,8 @@ impl Backend for NodeBackend {
         self.readiness.check()
     }
 
-    fn warning(&self) -> Option<String> {
-        let Space {
-            dir,
-            free,
-            reserve,
-            short,
-        } = self.requests.raft.space();
-        let dir = dir.display();
-
-        short.then(|| {
-            format!(
-                "{free} bytes are free in {dir}, {reserve} are kept free: new writes are refused"
-            )
-        })
-    }
-
     fn report(&self) -> ProcessReport {
         report::of(&self.readiness, &self.requests)
-    }
-
-    fn protocol_of(&self, session: &Session) -> Option<u8> {
-        self.queries.version_of(session)
     }
 
     fn shut_out(&self) -> Option<String> {
@@ -158,16 +139,15 @@ impl Backend for NodeBackend {
         self.readiness.loading()
     }
 
+    fn nodes(&self) -> Option<&NodeClients> {
+        Some(&self.nodes)
+    }
+}
+
+impl AccessBackend for NodeBackend {
     fn key(&self, hash: &KeyHash) -> Result<Option<Arc<ApiKey>>, String> {
         self.check_keys_are_known()?;
         Ok(self.requests.state.read().key(hash).cloned())
-    }
-
-    fn stored_key(&self, hash: &KeyHash) -> Option<Arc<ApiKey>> {
-        if self.loading().is_some() || !self.readiness.can_not_catch_up() {
-            return None;
-        }
-        self.requests.state.read().key(hash).cloned()
     }
 
     fn keys(&self) -> Result<Vec<Arc<ApiKey>>, String> {
@@ -179,20 +159,18 @@ impl Backend for NodeBackend {
         self.requests.app_secrets.plain_apps().0
     }
 
-    fn member_rules(&self) -> Arc<MemberRules> {
-        Arc::clone(&self.requests.state.member_rules())
-    }
-
     fn access_changes(&self) -> watch::Receiver<()> {
         self.requests.state.access_changes()
     }
 
-    fn nodes(&self) -> Option<&NodeClients> {
-        Some(&self.nodes)
-    }
-
     fn has_had_apps(&self) -> bool {
         self.requests.state.read().has_had_apps()
+    }
+}
+
+impl DirectoryBackend for NodeBackend {
+    fn view(&self) -> &dyn View {
+        &*self.view
     }
 
     fn ask(&self, request: DirectoryRequest) -> BoxFuture<'_, Result<Answer, Failure>> {
@@ -210,7 +188,71 @@ impl Backend for NodeBackend {
         })
     }
 
-    fn push<'a>(&'a self, requests: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>> {
+    fn member_rules(&self) -> Arc<MemberRules> {
+        Arc::clone(&self.requests.state.member_rules())
+    }
+
+    fn feed(&self, request: FeedRequest) -> BoxFuture<'_, Result<Feed, FeedError>> {
+        Box::pin(async move {
+            if let Some(progress) = self.loading() {
+                return Err(FeedError::Unavailable(progress));
+            }
+
+            // A feed from now on needs this, too: a node that lags would show old changes.
+            self.view
+                .linearize()
+                .await
+                .map_err(|stale| FeedError::Unavailable(stale.to_string()))?;
+
+            self.feeds.hub.reached(self.view.revision()).await;
+            if request.from.is_some() {
+                self.wait_for_backfill().await;
+            }
+            self.feeds.open(request)
+        })
+    }
+
+    fn history<'a>(
+        &'a self,
+        user: &'a str,
+        revision: Revision,
+    ) -> BoxFuture<'a, Result<History, FeedError>> {
+        Box::pin(async move {
+            self.wait_for_backfill().await;
+
+            let state = &self.requests.state;
+            let (mut history, end) = history::of(&self.feeds.hub, user, revision).await;
+
+            let last_end = end.map(|end| state.ends.explain(&end));
+            history.causes = offline_causes(&state.read(), user, last_end);
+            Ok(history)
+        })
+    }
+
+    fn last_seen<'a>(
+        &'a self,
+        users: &'a [&'a str],
+        revision: Revision,
+        _alone: bool,
+    ) -> BoxFuture<'a, Vec<Option<u64>>> {
+        Box::pin(async move {
+            self.feeds.hub.reached(revision).await;
+            self.feeds.hub.last_seen(users)
+        })
+    }
+
+    fn members<'a>(&'a self, _topics: &'a [Arc<str>]) -> BoxFuture<'a, Option<Members>> {
+        Box::pin(ready(Some(self.state().members().clone())))
+    }
+
+    fn occupied(&self, prefix: &str) -> Option<Vec<Arc<str>>> {
+        let state = self.state();
+        Some(state.topics(prefix).map(|topic| topic.topic).collect())
+    }
+}
+
+impl DeliveryBackend for NodeBackend {
+    fn push<'a>(&'a self, requests: &'a [PushRequest]) -> BoxFuture<'a, SmallList<PushResult>> {
         Box::pin(self.pushes.push(&self.router, requests))
     }
 
@@ -253,63 +295,6 @@ impl Backend for NodeBackend {
         &self.pushes
     }
 
-    fn feed(&self, request: FeedRequest) -> BoxFuture<'_, Result<Feed, FeedError>> {
-        Box::pin(async move {
-            if let Some(progress) = self.loading() {
-                return Err(FeedError::Unavailable(progress));
-            }
-
-            // A feed from now on needs this, too: a node that lags would show old changes.
-            self.view
-                .linearize()
-                .await
-                .map_err(|stale| FeedError::Unavailable(stale.to_string()))?;
-
-            self.feeds.hub.reached(self.view.revision()).await;
-            if request.from.is_some() {
-                self.wait_for_backfill().await;
-            }
-            self.feeds.open(request)
-        })
-    }
-
-    fn history<'a>(
-        &'a self,
-        user: &'a str,
-        revision: Revision,
-    ) -> BoxFuture<'a, Result<History, FeedError>> {
-        Box::pin(async move {
-            self.wait_for_backfill().await;
-
-            let state = &self.requests.state;
-            let (mut history, end) = history::of(&self.feeds.hub, user, revision).await;
-
-            let last_end = end.map(|end| state.ends.explain(&end));
-            history.causes = Some(offline_causes(&state.read(), user, last_end));
-            Ok(history)
-        })
-    }
-
-    fn last_seen<'a>(
-        &'a self,
-        users: &'a [&'a str],
-        revision: Revision,
-        _alone: bool,
-    ) -> BoxFuture<'a, Vec<Option<u64>>> {
-        Box::pin(async move {
-            self.feeds.hub.reached(revision).await;
-            self.feeds.hub.last_seen(users)
-        })
-    }
-
-    fn awaits_processes(&self) -> bool {
-        self.topics.state.comeback.is_pending()
-    }
-
-    fn state(&self) -> Option<Directory> {
-        Some(self.topics.state.frozen())
-    }
-
     fn ask_gateway<'a>(
         &'a self,
         epoch: Epoch,
@@ -318,6 +303,39 @@ impl Backend for NodeBackend {
         within: Duration,
     ) -> BoxFuture<'a, Option<GatewayAnswer>> {
         Box::pin(self.queries.ask_session(epoch, session, ask, within))
+    }
+}
+
+impl NodeRole for NodeBackend {
+    fn state(&self) -> Directory {
+        self.topics.state.frozen()
+    }
+
+    fn warning(&self) -> Option<String> {
+        let Space {
+            dir,
+            free,
+            reserve,
+            short,
+        } = self.requests.raft.space();
+        let dir = dir.display();
+
+        short.then(|| {
+            format!(
+                "{free} bytes are free in {dir}, {reserve} are kept free: new writes are refused"
+            )
+        })
+    }
+
+    fn stored_key(&self, hash: &KeyHash) -> Option<Arc<ApiKey>> {
+        if self.loading().is_some() || !self.readiness.can_not_catch_up() {
+            return None;
+        }
+        self.requests.state.read().key(hash).cloned()
+    }
+
+    fn awaits_processes(&self) -> bool {
+        self.topics.state.comeback.is_pending()
     }
 
     fn topics(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use switchboard_api::{Backup, StateError};
 use switchboard_raft::{Raft, SnapshotError};
-use switchboard_wire::bodies::SnapshotTaken;
+use switchboard_wire::http::SnapshotTaken;
 use tokio::sync::Semaphore;
 
 /// Maximum concurrent backups. Each occupies the disk space of its snapshot until its reader is

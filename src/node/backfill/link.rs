@@ -29,7 +29,7 @@ const PART_BYTES: usize = 256 << 10;
 /// Largest segment. The end of a session with ten million connections is well below.
 const SEGMENT_BYTES_MAX: usize = 1 << 30;
 
-/// Opens a link, which tells the cluster and the version of a node of any release.
+/// Opens a link, which tells the cluster of a node.
 pub(super) async fn dial(others: &Directory, address: &str) -> io::Result<OutgoingLink> {
     let hello = others.hello(Purpose::Identify);
     let deadline = Deadline::after(LIVELY_SILENCE_MAX);

@@ -7,28 +7,24 @@
 //! Meanwhile the node is not ready, so a rolling restart does not stop the last node that has the
 //! changes. Readers of earlier changes wait, and all other work goes on.
 
-mod legacy;
 pub(crate) mod link;
 
-use std::cmp::Reverse;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use switchboard_deadline::Deadline;
+use switchboard_deadline::{Backoff, Deadline};
 use switchboard_directory::Revision;
 use switchboard_peer::Directory;
 use switchboard_raft::{Member, Raft};
 use switchboard_runtime::{random, threads};
 use switchboard_wire::segments::SegmentRequest;
-use switchboard_wire::versions::SEGMENTS;
 use tokio::time::Instant;
 
 use crate::changes::files::SegmentFiles;
 use crate::changes::hub::{Gap, WatchHub};
 use crate::log::view::NodeView;
-use legacy::LegacyNode;
 
 /// Time for which readers wait although no other node answers.
 const UNANSWERED_MAX: Duration = Duration::from_secs(5);
@@ -103,10 +99,9 @@ impl Backfill {
 
     /// Asks the remaining nodes again and again, until they have answered or the hub is full.
     async fn keep_asking(&self, cluster_id: u64, exhausted: &mut Vec<u64>) {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         while !self.candidates(exhausted).is_empty() {
-            tokio::time::sleep(random::jittered(pause, 0.25)).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            tokio::time::sleep(random::jittered(backoff.next_pause(), 0.25)).await;
             self.ask_others(cluster_id, exhausted).await;
         }
     }
@@ -129,25 +124,14 @@ impl Backfill {
             let link = link::dial(&self.others, &member.addresses.peer)
                 .await
                 .ok()?;
-            (link.cluster?.id == cluster_id).then_some((member, link.version))
+            (link.cluster?.id == cluster_id).then_some(member)
         };
         let identified = join_all(self.candidates(exhausted).into_iter().map(identify)).await;
-        let mut reached: Vec<_> = identified.into_iter().flatten().collect();
-        // Earlier releases take much longer.
-        reached.sort_by_key(|(_, version)| Reverse(*version));
 
         let mut gap = self.hub.gap();
         let Some(until) = gap.wanted() else { return };
-        for (member, version) in reached {
-            let copied = if version >= SEGMENTS {
-                self.copy(cluster_id, &member, &mut gap).await
-            } else {
-                let apps = self.view.state.read().apps().clone();
-                let node = LegacyNode::new(&self.others, &member, version, apps);
-                node.copy(&mut gap).await
-            };
-
-            match copied {
+        for member in identified.into_iter().flatten() {
+            match self.copy(cluster_id, &member, &mut gap).await {
                 Ok(()) => exhausted.push(member.id),
                 Err(error) => {
                     tracing::debug!(node = member.id, %error, "a node has not sent its events");

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use switchboard_directory::Revision;
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::cluster_id;
+use switchboard_wire::http::cluster_id;
 
 /// Time by which the clock of another node may be ahead, in milliseconds.
 const SKEW_MS: u64 = 5000;

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use switchboard_directory::{Event, MemberEvent, Revision};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::framed::{self, Encoded};
-use switchboard_wire::bodies::ServerEndCause;
 use switchboard_wire::frames::WatchMessage;
+use switchboard_wire::http::ServerEndCause;
 use switchboard_wire::peer::WatchFrame;
 
 use super::closed_connections::{EndRecord, RetainedSessionEnd};

@@ -12,7 +12,7 @@ use switchboard_directory::{
     ConnectionId, Directory, Epoch, Event, Reason, Revision, Serial, SessionEnd,
 };
 use switchboard_runtime::threads;
-use switchboard_wire::bodies::ServerEndCause;
+use switchboard_wire::http::ServerEndCause;
 use switchboard_wire::server_ends::ServerEnd;
 use tokio::sync::OnceCell;
 use tokio::task::JoinError;

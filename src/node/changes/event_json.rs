@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use switchboard_directory::scope::{Membership, bare};
 use switchboard_directory::{ConnectionId, Event, Revision};
-use switchboard_wire::bodies::EventLine;
+use switchboard_wire::http::EventLine;
 
 use super::member_events::MemberRecord;
 

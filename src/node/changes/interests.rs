@@ -43,8 +43,6 @@ struct Routes {
     by_gateway: HashMap<Arc<str>, Vec<WatcherId>, Hashing>,
     /// Hashes of kept names. A tree, because a table would stall the apply path when it grows.
     by_name: BTreeSet<(u64, WatcherId)>,
-    /// Watchers that get the changes of all topics.
-    of_all_topics: BTreeSet<WatcherId>,
 }
 
 /// Changes that wait for a watcher with a filter.
@@ -118,7 +116,6 @@ impl Interests {
             inboxes,
             by_gateway,
             by_name,
-            of_all_topics,
             ..
         } = &mut *self.routes.lock();
         *latest = change.revision;
@@ -143,10 +140,6 @@ impl Interests {
             };
 
             let topic = event.topic();
-            if topic.is_some() {
-                wanted.extend(of_all_topics.iter().map(|id| (*id, position)));
-            }
-
             // Names with the same hash only give a watcher more than it asked for.
             let name = topic.as_ref().or_else(|| event.user());
             let hash = self.hashing.hash_one(name.map_or("", |name| name));
@@ -223,13 +216,12 @@ pub(crate) struct Interest {
     gateway: Option<Arc<str>>,
     /// Number of times that each hash is kept.
     kept: BTreeMap<u64, u32>,
-    asks_for_topics: bool,
     wake: Arc<Notify>,
 }
 
 impl Interest {
-    /// Creates a filter that does not apply yet. It covers topics if the watcher asks for them.
-    pub(crate) fn new(interests: &Arc<Interests>, asks_for_topics: bool) -> Self {
+    /// Creates a filter that does not apply yet.
+    pub(crate) fn new(interests: &Arc<Interests>) -> Self {
         let mut routes = interests.routes.lock();
         routes.next_id += 1;
 
@@ -238,7 +230,6 @@ impl Interest {
             id: routes.next_id,
             gateway: None,
             kept: BTreeMap::new(),
-            asks_for_topics,
             wake: Arc::default(),
         }
     }
@@ -252,7 +243,6 @@ impl Interest {
         let routes = &mut *self.interests.routes.lock();
         if let Some(former) = std::mem::replace(&mut self.gateway, gateway) {
             routes.inboxes.remove(&self.id);
-            routes.of_all_topics.remove(&self.id);
             let watchers = routes.by_gateway.entry(Arc::clone(&former)).or_default();
             watchers.retain(|id| *id != self.id);
             if watchers.is_empty() {
@@ -276,9 +266,6 @@ impl Interest {
                 .entry(Arc::clone(gateway))
                 .or_default()
                 .push(self.id);
-            if !self.asks_for_topics {
-                routes.of_all_topics.insert(self.id);
-            }
         }
     }
 

@@ -7,7 +7,7 @@ use switchboard_directory::{
     ConnectionId, Event, GatewayAddresses, MemberEvent, Reason, Revision, Session,
 };
 use switchboard_test_support::golden;
-use switchboard_wire::bodies::ServerEndCause;
+use switchboard_wire::http::ServerEndCause;
 
 use super::closed_connections::RetainedSessionEnd;
 use super::files::{FOLDER, SegmentFiles};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use switchboard_directory::{ConnectionId, Reason};
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::{LastEnd, ServerEndCause};
+use switchboard_wire::http::{LastEnd, ServerEndCause};
 
 use super::Ends;
 use super::disconnects::DisconnectCause;

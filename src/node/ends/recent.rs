@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use switchboard_directory::Epoch;
-use switchboard_wire::bodies::ServerEndCause;
+use switchboard_wire::http::ServerEndCause;
 use switchboard_wire::server_ends::{OmittedEnds, ServerEnd, ServerEnds};
 
 /// Age up to which an end is recent. Kubernetes pauses for up to 5 minutes in a crash loop.

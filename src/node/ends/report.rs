@@ -6,7 +6,7 @@ use std::sync::Arc;
 use metrics::counter;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::LogThrottle;
-use switchboard_wire::bodies::ServerEndCause;
+use switchboard_wire::http::ServerEndCause;
 use switchboard_wire::server_ends::ServerEnd;
 
 use super::disconnects::DisconnectCause;

@@ -6,7 +6,7 @@ use switchboard_directory::{
     Attachment, AttachmentCommand, AttachmentId, Command, Directory, Entry, Epoch, Event,
     LiveSession, Reason,
 };
-use switchboard_wire::bodies::ServerEndCause;
+use switchboard_wire::http::ServerEndCause;
 use switchboard_wire::server_ends::ServerEnd;
 
 /// Commands of the entry that ends the session of a stream whose key has ended.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use switchboard_api::History;
 use switchboard_directory::{Event, Revision, scope};
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::EventLine;
+use switchboard_wire::http::EventLine;
 
 use crate::changes::change::Change;
 use crate::changes::closed_connections::RetainedSessionEnd;
@@ -72,7 +72,7 @@ pub(crate) async fn of(
     let history = History {
         lines: found.lines.into_iter().map(|(_, line)| line).collect(),
         oldest_revision,
-        causes: None,
+        ..History::default()
     };
     (history, last_end.map(|(_, end)| end))
 }

@@ -3,7 +3,7 @@
 
 use switchboard_api::FeedRequest;
 use switchboard_directory::{FeedPlace, scope};
-use switchboard_wire::bodies::EventLine;
+use switchboard_wire::http::EventLine;
 
 use super::{Expansion, FeedReader, SLICE, matches_topic, wanted};
 use crate::changes::event_json;

@@ -22,7 +22,7 @@ use switchboard_api::{Feed, FeedError, FeedItem, FeedRequest};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Event, FeedPlace, Revision, scope};
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::{EventLine, ServerEndCause};
+use switchboard_wire::http::{EventLine, ServerEndCause};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -12,21 +12,17 @@ use switchboard_directory::{
     ReceiverProgress, ReceiverReport, Register, Retention, Revocation, Role, RuleChange,
     RuleCommand, Secret, StoreChoice, StreamKind, UrlOwner, WebhookReport,
 };
+use switchboard_wire::frames::WatchMessage;
 use switchboard_wire::http::{FailingGateway, PushCounts, PushStats, ServerEndCause};
-use switchboard_wire::later::{
-    APPS_FRAME, AppChanges, KEYS_FRAME, KeyChange, KeyChanges, LaterRequest, NumberedRequest,
-    REVOCATIONS_FRAME, Revocations,
-};
-use switchboard_wire::peer::{
-    Ack, Answer, CachedEvent, ClientState, Delivered, Delivery, GatewayAnswer, GatewayAsk, Message,
-    Missed, Payload, Request, RequestBody, TargetStatus, TopicDecision, TopicDecisions, WatchFrame,
-};
-use switchboard_wire::request::{DirectoryRequest, RuleRequest};
+use switchboard_wire::peer::{Answer, GatewayAnswer, GatewayResponse, TargetStatus, WatchFrame};
+use switchboard_wire::request::{DirectoryRequest, RequestFrame, RuleRequest};
 use switchboard_wire::server_ends::{OmittedEnds, ServerEnd, ServerEnds};
 use switchboard_wire::store_copy::{PlannedStop, StoreAnswer};
-use switchboard_wire::watch::{RULES_FRAME, RuleChanges};
+use switchboard_wire::watch::{AppChanges, KeyChange, KeyChanges, Revocations, RuleChanges};
 
-use super::{at, check, decode_entry, encode_entry, fixture, open, register, webhook};
+use super::{
+    at, check, check_frame, check_run, decode_entry, encode_entry, fixture, open, register, webhook,
+};
 
 /// Entries with everything that format 4 added, and the state after them.
 fn applied_of_form_4() -> (Vec<Entry>, Directory) {
@@ -588,20 +584,18 @@ fn a_move_of_the_store_keeps_its_form_and_the_generation() {
 }
 
 #[test]
-fn the_loading_members_of_version_15_keep_their_form() {
+fn the_loading_members_keep_their_form() {
     let requests = [DirectoryRequest::Loading, DirectoryRequest::LoadingMembers];
     check("loading-15.hex", &[(requests, Answer::Loading(vec![2, 3]))]);
 }
 
 #[test]
-fn the_ends_of_servers_of_version_15_keep_their_form() {
+fn the_ends_of_servers_keep_their_form() {
     let id = AttachmentId {
         epoch: 5,
         number: 2,
     };
     let loss = DirectoryRequest::LoseUnauthorized(id);
-    let released = DirectoryRequest::Attachment(AttachmentCommand::Lose(id));
-    assert_eq!(loss.clone().sent(14), released);
 
     let end = ServerEnd {
         epoch: 5,
@@ -627,7 +621,7 @@ fn the_ends_of_servers_of_version_15_keep_their_form() {
 }
 
 #[test]
-fn the_rules_of_version_13_keep_their_form() {
+fn the_rules_keep_their_form() {
     let requests = [
         RuleRequest::Put(rule("rooms")),
         RuleRequest::Remove("rooms".into()),
@@ -642,17 +636,12 @@ fn the_rules_of_version_13_keep_their_form() {
         .message_rules()
         .changes_since(&MessageRules::default());
     changes.push(RuleChange::Removed("chat".into()));
-    check(
-        "rules-13.hex",
-        &[(
-            RULES_FRAME,
-            RuleChanges {
-                anew: true,
-                more: false,
-                changes,
-            },
-        )],
-    );
+    let rules = RuleChanges {
+        anew: true,
+        more: false,
+        changes,
+    };
+    check_frame("rules-13.hex", &WatchMessage::Rules(rules));
 }
 
 #[test]
@@ -725,27 +714,7 @@ fn the_outbox_of_an_app_keeps_its_form() {
 }
 
 #[test]
-fn what_version_10_adds_keeps_its_form() {
-    check(
-        "queries-10.hex",
-        &[
-            GatewayAsk::PushStats,
-            GatewayAsk::TopicsOf(vec![ConnectionId {
-                epoch: 5,
-                serial: 7,
-            }]),
-        ],
-    );
-    let all = [
-        TopicDecision::Subscribed,
-        TopicDecision::Unsubscribed,
-        TopicDecision::Authorized,
-    ];
-    let decisions: TopicDecisions = ["a", "b", "c"]
-        .map(Arc::from)
-        .into_iter()
-        .zip(all)
-        .collect();
+fn the_statistics_of_pushes_keep_their_form() {
     let gateway = String::from("gw-1");
     let process = String::from("node 2");
     let stats = PushStats {
@@ -767,36 +736,8 @@ fn what_version_10_adds_keeps_its_form() {
         without_deliver_url: vec![String::from("gw-2")],
         unknown: vec![String::from("gw-3")],
     };
-    let answers = [
-        GatewayAnswer::PushStats(stats),
-        GatewayAnswer::ResumableWith(vec!["a".into()], decisions.clone()),
-        GatewayAnswer::ResumedWith(
-            Missed::default(),
-            ClientState {
-                has_missed: true,
-                decisions,
-            },
-        ),
-    ];
-    check("answers-10.hex", &answers);
-}
-
-#[test]
-fn posts_of_clients_keep_their_form() {
-    use switchboard_wire::peer::{ClientPost, PostOutcome};
-    let post = ClientPost {
-        key: [7; 16],
-        first: 2,
-        frames: vec![String::from("{}")],
-        close: Some(4200),
-    };
-    check(
-        "post-13.hex",
-        &[(
-            GatewayAsk::Post(post),
-            GatewayAnswer::Posted(PostOutcome::Early { next: 1 }),
-        )],
-    );
+    let answer = GatewayAnswer::PushStats(stats);
+    check_frame("push-stats-14.hex", &GatewayResponse { id: 1, answer });
 }
 
 #[test]
@@ -808,169 +749,72 @@ fn the_gap_in_former_connections_keeps_its_form() {
 }
 
 #[test]
-fn what_version_9_adds_keeps_its_form() {
-    check(
-        "probe-9.hex",
-        &[(
-            GatewayAsk::Probe(ConnectionId {
-                epoch: 5,
-                serial: 7,
-            }),
-            GatewayAnswer::Probed(true),
-        )],
-    );
-}
-
-#[test]
-fn what_version_7_adds_keeps_its_form() {
-    check(
-        "later-request-7.hex",
-        &[
-            LaterRequest::PutApp(app("shop")),
-            LaterRequest::RemoveApp("shop".into()),
-        ],
-    );
-    let changes = vec![
-        AppChange::Put(app("shop")),
-        AppChange::Removed("chat".into()),
-    ];
-    check(
-        "apps-7.hex",
-        &[(
-            APPS_FRAME,
-            AppChanges {
-                anew: true,
-                more: false,
-                revision: 9,
-                changes,
-            },
-        )],
-    );
-    let id = "m-1".into();
-    let data = Payload::Json("1".into());
-    let message = Arc::new(Message {
-        id,
-        topic: None,
-        event: None,
-        data,
-        ack: Ack::None,
-        timeout_ms: 5,
-        keep_ms: 6,
-    });
-    let event = Some(CachedEvent {
-        message,
-        at_ms: 1_700_000_000_000,
-    });
-    let ask = GatewayAsk::Cache {
-        topic: scoped("shop", "cache-a"),
-        store: event.clone(),
-    };
-    check("cache-7.hex", &[(ask, GatewayAnswer::Cached(event))]);
-}
-
-#[test]
-fn what_version_6_adds_keeps_its_form() {
+fn apps_keep_their_form() {
     let requests = [
-        LaterRequest::PutKey(key("shop")),
-        LaterRequest::RemoveKey {
+        DirectoryRequest::PutApp(app("shop")),
+        DirectoryRequest::RemoveApp("shop".into()),
+    ];
+    check_run("app-requests-7.hex", &requests.map(numbered));
+
+    let apps = AppChanges {
+        anew: true,
+        more: false,
+        revision: 9,
+        changes: vec![
+            AppChange::Put(app("shop")),
+            AppChange::Removed("chat".into()),
+        ],
+    };
+    check_frame("apps-7.hex", &WatchMessage::Apps(apps));
+}
+
+fn numbered(request: DirectoryRequest) -> RequestFrame {
+    RequestFrame { id: 7, request }
+}
+
+#[test]
+fn keys_and_audit_records_keep_their_form() {
+    let requests = [
+        DirectoryRequest::PutKey(key("shop")),
+        DirectoryRequest::RemoveKey {
             name: "shop".into(),
         },
-        LaterRequest::RecordAudit(vec![audit_record("alice")]),
+        DirectoryRequest::RecordAudit(vec![audit_record("alice")]),
     ];
-    let mut bytes = Vec::new();
-    for request in requests {
-        let numbered = NumberedRequest {
-            id: 7,
-            request: request.into(),
-        };
-        let frame = postcard::to_allocvec(&numbered).unwrap();
-        assert_eq!(NumberedRequest::read(&frame).unwrap(), numbered);
-        bytes.extend(frame);
-    }
-    fixture::check(&at("later-request-6.hex"), &bytes);
-    let changes = vec![
-        KeyChange::Put(Arc::new(key("shop"))),
-        KeyChange::Removed("chat".into()),
-    ];
-    check(
-        "keys-6.hex",
-        &[(
-            KEYS_FRAME,
-            KeyChanges {
-                anew: true,
-                more: false,
-                changes,
-            },
-        )],
-    );
+    check_run("later-request-6.hex", &requests.map(numbered));
+
+    let keys = KeyChanges {
+        anew: true,
+        more: false,
+        changes: vec![
+            KeyChange::Put(Arc::new(key("shop"))),
+            KeyChange::Removed("chat".into()),
+        ],
+    };
+    check_frame("keys-6.hex", &WatchMessage::Keys(keys));
 }
 
 #[test]
-fn what_version_5_adds_keeps_its_form() {
+fn revocations_and_delayed_webhooks_keep_their_form() {
     let revocation = Revocation {
         issued_before_ms: 1_700_000_000_000,
         until_ms: 1_800_000_000_000,
     };
     let requests = [
-        LaterRequest::RevokeTokens {
+        DirectoryRequest::RevokeTokens {
             user: "alice".into(),
             revocation,
         },
-        LaterRequest::PutPatientWebhook {
+        DirectoryRequest::PutDelayedWebhook {
             webhook: webhook(1),
             offline_after_ms: 5000,
         },
     ];
-    let mut bytes = Vec::new();
-    for request in requests {
-        let numbered = NumberedRequest {
-            id: 7,
-            request: request.into(),
-        };
-        let frame = postcard::to_allocvec(&numbered).unwrap();
-        assert_eq!(NumberedRequest::read(&frame).unwrap(), numbered);
-        bytes.extend(frame);
-    }
-    fixture::check(&at("later-request-5.hex"), &bytes);
-    let first = NumberedRequest {
-        id: 7,
-        request: RequestBody::Leases.into(),
-    };
-    let former = postcard::to_allocvec(&Request {
-        id: 7,
-        body: RequestBody::Leases,
-    })
-    .unwrap();
-    assert_eq!(
-        (
-            postcard::to_allocvec(&first).unwrap(),
-            NumberedRequest::read(&former).unwrap()
-        ),
-        (former, first)
-    );
+    check_run("later-request-5.hex", &requests.map(numbered));
+
     let revocations = Revocations {
         anew: true,
         users: vec![("alice".into(), revocation)],
     };
-    check("revocations-5.hex", &[(REVOCATIONS_FRAME, revocations)]);
-}
-
-#[test]
-fn answers_of_clients_keep_their_form() {
-    let replies = vec![(1, Arc::from("{\"a\":1}"))];
-    let delivery = Delivery::Replied {
-        statuses: vec![TargetStatus::Written, TargetStatus::Acked],
-        replies,
-    };
-    check(
-        "replied-5.hex",
-        &[Delivered {
-            id: 1,
-            delivery: delivery.clone(),
-        }],
-    );
-    assert_eq!(
-        delivery.without_replies(),
-        Delivery::Each(vec![TargetStatus::Written, TargetStatus::Acked])
-    );
+    check_frame("revocations-5.hex", &WatchMessage::Revocations(revocations));
 }

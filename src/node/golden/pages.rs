@@ -1,8 +1,9 @@
-//! Frames of a watch since version 16.
+//! Pages of a load, and stamps with users.
 
 use switchboard_directory::copy::{ConnectionList, read_topics};
+use switchboard_wire::frames::WatcherFrame;
 use switchboard_wire::pages::{LoadPosition, PageRequest};
-use switchboard_wire::watch_frames::{LastSeenAnswer, LastSeenRequest, NodeFrame, WatcherFrame};
+use switchboard_wire::watch::{LastSeenAnswer, LastSeenRequest};
 
 use super::*;
 use crate::links::watch::load::Load;
@@ -32,12 +33,13 @@ fn the_frames_of_a_load_keep_their_form() {
         .unwrap()
         .last_id();
     assert_eq!(last, Some(state.scan(None).last().unwrap().id));
-    let pairs = state.topics_and_members(None).flat_map(|of| of.sessions);
+    let members = state.members().pairs().map(|(_, epoch)| epoch);
+    let pairs = members.chain(state.topics("").flat_map(|of| of.sessions));
     let read = read_topics(&topics.records).unwrap();
     assert!(!read.is_empty() && read.iter().map(|(_, epoch)| *epoch).eq(pairs));
 
-    check_frame("connection-page-16.hex", &NodeFrame::Page(connections));
-    check_frame("topic-page-16.hex", &NodeFrame::Page(topics));
+    check_frame("connection-page-16.hex", &WatchMessage::Page(connections));
+    check_frame("topic-page-16.hex", &WatchMessage::Page(topics));
 }
 
 #[test]
@@ -51,5 +53,5 @@ fn a_stamp_with_users_and_its_answer_keep_their_form() {
         times: vec![Some(1_700_000_000_000), None],
     };
     check_frame("last-seen-request-16.hex", &WatcherFrame::LastSeen(request));
-    check_frame("last-seen-answer-16.hex", &NodeFrame::LastSeen(answer));
+    check_frame("last-seen-answer-16.hex", &WatchMessage::LastSeen(answer));
 }

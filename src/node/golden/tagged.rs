@@ -8,7 +8,6 @@ use switchboard_wire::delivery::{
 use switchboard_wire::detached::{
     DetachedAnswer, DetachedAsk, ExplicitEnd, MissedPush, UserFilter,
 };
-use switchboard_wire::frames::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
 use switchboard_wire::open_batch::{BatchProgress, Continuation, ProcessPush};
 use switchboard_wire::peer::{
     ClientPost, PostOutcome, ReplyError, ResumeTarget, Subscriber, TopicDecision,
@@ -45,6 +44,22 @@ fn message() -> Arc<Message> {
         sender: Some("alice".into()),
         ..Message::default()
     })
+}
+
+fn batch_of(deliveries: &[Delivery]) -> DeliveryBatch {
+    DeliveryBatch {
+        id: 1,
+        deliveries: deliveries.iter().cloned().collect(),
+        ..DeliveryBatch::default()
+    }
+}
+
+fn query(ask: GatewayAsk) -> GatewayRequest {
+    GatewayRequest { id: 1, ask }
+}
+
+fn response(answer: GatewayAnswer) -> GatewayResponse {
+    GatewayResponse { id: 1, answer }
 }
 
 /// Compares frames, each with its length, with a golden file.
@@ -89,7 +104,7 @@ fn deliveries_and_their_results_keep_their_form() {
         trace,
         ..DeliveryBatch::default()
     };
-    check_frame("deliveries-14.hex", &LinkRequest::Tagged(batch));
+    check_frame("deliveries-14.hex", &batch);
 
     let replies = [Ok("7".into()), Err(ReplyError::TooLarge)].map(Some);
     let receipts = replies.map(|reply| Receipt {
@@ -113,11 +128,11 @@ fn deliveries_and_their_results_keep_their_form() {
         .collect();
     check_frame(
         "results-14.hex",
-        &LinkAnswer::Tagged(BatchResults {
+        &BatchResults {
             id: 1,
             results,
             early: None,
-        }),
+        },
     );
 }
 
@@ -144,17 +159,17 @@ fn ordered_and_binary_deliveries_keep_their_form() {
         route: 5,
         ..DeliveryBatch::default()
     };
-    check_frame("ordered-delivery-15.hex", &LinkRequest::Tagged(batch));
+    check_frame("ordered-delivery-15.hex", &batch);
 
     for (file, failure) in [
         ("lost-stream-15.hex", DeliveryFailure::StreamLost),
         ("late-stream-15.hex", DeliveryFailure::StreamLate),
     ] {
-        let results = LinkAnswer::Tagged(BatchResults {
+        let results = BatchResults {
             id: 1,
             results: [failure.into()].into_iter().collect(),
             early: None,
-        });
+        };
         check_frame(file, &results);
     }
 }
@@ -166,21 +181,21 @@ fn early_results_keep_their_form() {
         takes_early_results: true,
         ..DeliveryBatch::default()
     };
-    check_frame("shared-frame-15.hex", &LinkRequest::Tagged(batch));
+    check_frame("shared-frame-15.hex", &batch);
 
     let result = [Receipt::new(ID, TargetStatus::Written)]
         .into_iter()
         .collect();
     check_frame(
         "early-results-15.hex",
-        &LinkAnswer::early(1, vec![(3, result)]),
+        &BatchResults::early(1, vec![(3, result)]),
     );
 }
 
 #[test]
 fn the_stop_notices_of_gateways_keep_their_form() {
-    check_frame("link-stop-notice-16.hex", &LinkAnswer::stop_notice());
-    check_frame("query-stop-notice-16.hex", &QueryAnswer::stop_notice());
+    check_frame("link-stop-notice-16.hex", &BatchResults::stop_notice());
+    check_frame("query-stop-notice-16.hex", &GatewayResponse::STOP_NOTICE);
 }
 
 #[test]
@@ -196,10 +211,7 @@ fn published_messages_and_subscribers_keep_their_form() {
         resolved: 9,
         granted: 0,
     };
-    check_frame(
-        "published-14.hex",
-        &LinkRequest::new(14, 1, &[delivery], None),
-    );
+    check_frame("published-14.hex", &batch_of(&[delivery]));
     let member = Member {
         id: ID,
         user: "alice".into(),
@@ -218,7 +230,7 @@ fn published_messages_and_subscribers_keep_their_form() {
         left: None,
         cursor: None,
     };
-    check_frame("subscribers-14.hex", &QueryAnswer::new(14, 1, answer));
+    check_frame("subscribers-14.hex", &response(answer));
 }
 
 #[test]
@@ -235,26 +247,23 @@ fn the_continuation_of_a_batch_keeps_its_form() {
         pushes: vec![push],
         trace: None,
     });
-    check_frame("continue-batch-16.hex", &QueryRequest::new(16, 1, ask));
+    check_frame("continue-batch-16.hex", &query(ask));
 
     let progress = BatchProgress {
         lines: "{}\n".into(),
         ticket: Some(8),
     };
     let answer = GatewayAnswer::BatchContinued(Some(progress));
-    check_frame("batch-continued-16.hex", &QueryAnswer::new(16, 1, answer));
+    check_frame("batch-continued-16.hex", &response(answer));
 }
 
 #[test]
 fn reports_and_close_codes_keep_their_form() {
-    check_frame(
-        "ask-report-16.hex",
-        &QueryRequest::new(16, 1, GatewayAsk::Report),
-    );
+    check_frame("ask-report-16.hex", &query(GatewayAsk::Report));
     let ask = GatewayAsk::CloseCode(7);
-    check_frame("ask-close-code-16.hex", &QueryRequest::new(16, 1, ask));
+    check_frame("ask-close-code-16.hex", &query(ask));
     let answer = GatewayAnswer::CloseCode(Some(1006));
-    check_frame("close-code-16.hex", &QueryAnswer::new(16, 1, answer));
+    check_frame("close-code-16.hex", &response(answer));
 
     let refused = RefusedClients {
         reason: "signature".into(),
@@ -271,7 +280,7 @@ fn reports_and_close_codes_keep_their_form() {
     });
     let version = "0.6.0".into();
     let answer = GatewayAnswer::Report { version, report };
-    check_frame("report-16.hex", &QueryAnswer::new(16, 1, answer));
+    check_frame("report-16.hex", &response(answer));
 }
 
 #[test]
@@ -281,7 +290,7 @@ fn the_ids_of_received_pushes_keep_their_form() {
         ..Missed::default()
     };
     let answer = GatewayAnswer::HandOver(missed, ClientState::default());
-    check_frame("received-ids-15.hex", &QueryAnswer::new(15, 1, answer));
+    check_frame("received-ids-15.hex", &response(answer));
 }
 
 #[test]
@@ -302,10 +311,7 @@ fn client_events_changes_of_subscribers_and_keyed_messages_keep_their_form() {
             granted: 0,
         }
     });
-    check_frame(
-        "pusher-events-14.hex",
-        &LinkRequest::new(14, 1, &deliveries, None),
-    );
+    check_frame("pusher-events-14.hex", &batch_of(&deliveries));
 
     let id = switchboard_push::key::id_digest("m-k-1");
     let keyed = KeyedMessage {
@@ -331,10 +337,7 @@ fn client_events_changes_of_subscribers_and_keyed_messages_keep_their_form() {
             },
         ),
     ];
-    check_frames(
-        "changes-and-keys-14.hex",
-        &answers.map(|answer| QueryAnswer::new(14, 1, answer)),
-    );
+    check_frames("changes-and-keys-14.hex", &answers.map(response));
 }
 
 #[test]
@@ -414,10 +417,7 @@ fn queries_keep_their_form() {
             }),
         },
     ];
-    check_frames(
-        "queries-14.hex",
-        &asks.map(|ask| QueryRequest::new(14, 1, ask)),
-    );
+    check_frames("queries-14.hex", &asks.map(query));
 }
 
 #[test]
@@ -430,7 +430,7 @@ fn explicit_ends_keep_their_form() {
         revision: 70,
     };
     let ask = GatewayAsk::Detached(DetachedAsk::Ended(vec![end]));
-    check_frames("explicit-ends-16.hex", &[QueryRequest::new(16, 1, ask)]);
+    check_frames("explicit-ends-16.hex", &[query(ask)]);
 }
 
 #[test]
@@ -474,11 +474,6 @@ fn answers_to_queries_keep_their_form() {
             more: true,
         },
         GatewayAnswer::Subscribed(vec![Subscribed::At(9), Subscribed::Gone, refused]),
-        GatewayAnswer::Presence {
-            version: 1,
-            count: 1,
-            members: Some(members()),
-        },
         GatewayAnswer::Noted,
         GatewayAnswer::Probed(true),
         GatewayAnswer::Posted(PostOutcome::Taken { next: 2 }),
@@ -498,8 +493,5 @@ fn answers_to_queries_keep_their_form() {
         ),
         GatewayAnswer::LastEvent(None),
     ];
-    check_frames(
-        "query-answers-14.hex",
-        &answers.map(|answer| QueryAnswer::new(14, 1, answer)),
-    );
+    check_frames("query-answers-14.hex", &answers.map(response));
 }

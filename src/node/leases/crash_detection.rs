@@ -107,28 +107,30 @@ impl Suspects {
 
 /// Processes that were taken for dead, by nonce.
 #[derive(Debug, Default)]
-struct Alarms(HashMap<Arc<str>, Backoff>);
+struct Alarms(HashMap<Arc<str>, Distrust>);
 
 /// Pause in which further hints about a process are ignored.
 #[derive(Debug)]
-struct Backoff {
+struct Distrust {
     until: Instant,
     length: Duration,
 }
 
 impl Alarms {
     fn are_believed(&self, nonce: &Arc<str>, now: Instant) -> bool {
-        self.0.get(nonce).is_none_or(|backoff| backoff.until <= now)
+        self.0
+            .get(nonce)
+            .is_none_or(|distrust| distrust.until <= now)
     }
 
     /// Records that a process was taken for dead. The nonce of a dead process never comes again.
     fn note(&mut self, nonce: Arc<str>, lease: Duration, now: Instant) {
         let length = self.0.get(&nonce).map_or(lease, |last| last.length * 2);
         let until = now + length;
-        self.0.insert(nonce, Backoff { until, length });
+        self.0.insert(nonce, Distrust { until, length });
 
         if self.0.len() > ALARMS_MAX
-            && let Some((oldest, _)) = self.0.iter().min_by_key(|(_, backoff)| backoff.until)
+            && let Some((oldest, _)) = self.0.iter().min_by_key(|(_, distrust)| distrust.until)
         {
             let oldest = Arc::clone(oldest);
             self.0.remove(&oldest);

@@ -230,8 +230,8 @@ mod tests {
     const GRACE: Duration = Duration::from_millis(1000);
     const MOMENT: Duration = Duration::from_millis(1);
 
-    fn apply(directory: &mut Directory, commands: Vec<Command>) {
-        directory.apply(directory.revision() + 1, &Entry { at_ms: 0, commands });
+    fn apply(directory: &mut Directory, commands: Vec<Command>) -> switchboard_directory::Applied {
+        directory.apply(directory.revision() + 1, &Entry { at_ms: 0, commands })
     }
 
     /// State with a rule and session 1.
@@ -289,8 +289,7 @@ mod tests {
     /// Applies a round, and returns the number of members that have left.
     fn run_round(graces: &mut Graces, directory: &mut Directory) -> usize {
         let round = graces.plan(directory);
-        apply(directory, round.commands);
-        directory.take_member_events().len()
+        apply(directory, round.commands).member_events.len()
     }
 
     #[tokio::test(start_paused = true)]

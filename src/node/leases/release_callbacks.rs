@@ -15,7 +15,7 @@ use futures_util::stream::FuturesUnordered;
 use switchboard_directory::{ConnectionId, Epoch, Event, Release, Revision};
 use switchboard_runtime::keyed_queue::KeyedQueue;
 use switchboard_runtime::net::http::{Client, without_secrets};
-use switchboard_wire::bodies::{ReleaseBody, ReleaseRequest};
+use switchboard_wire::http::{ReleaseBody, ReleaseRequest};
 
 use super::Leases;
 use crate::changes::hub::WatchHub;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use axum::{Extension, Router};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_api::{TrustedProcess, telemetry};
-use switchboard_peer::links::{CallerLimit, Identity, IncomingLink, Reply, TaggedAnswer, greet};
+use switchboard_peer::links::{CallerLimit, Identity, IncomingLink, greet};
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{self, Encoded, FrameReader};
 use switchboard_runtime::net::http::{Proxies, ServeLimits, serve_stream};
@@ -23,10 +23,9 @@ use switchboard_runtime::net::tls::PeerName;
 use switchboard_runtime::net::{self, Listener, ReadHalf, WriteHalf};
 use switchboard_runtime::own_wakes;
 use switchboard_store::embedded;
-use switchboard_wire::frames::WatchMessage;
+use switchboard_wire::frames::{Reply, WatchMessage};
 use switchboard_wire::peer::{ClusterMark, Failure, Hello, Purpose, Response, Term, WatchFrame};
 use switchboard_wire::request::{DirectoryRequest, RequestFrame};
-use switchboard_wire::versions::{SEGMENTS, STORED_MESSAGES};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -192,7 +191,7 @@ impl PeerListener {
         from: SocketAddr,
         stop: CancellationToken,
     ) -> io::Result<()> {
-        let (hello, caller, version, reader, writer) = match greeted {
+        let (hello, caller, reader, writer) = match greeted {
             IncomingLink::Raft(stream) => {
                 let _log_runtime = self.threads.enter();
                 self.raft.accept(Box::new(net::moved_here(stream)?));
@@ -206,27 +205,26 @@ impl PeerListener {
             IncomingLink::Peer {
                 hello,
                 caller,
-                version,
                 reader,
                 writer,
-            } => (hello, caller, version, reader, writer),
+            } => (hello, caller, reader, writer),
         };
 
         let Hello { from, purpose, .. } = hello;
-        tracing::debug!(caller = from, ?purpose, version, "a peer stream begins");
+        tracing::debug!(caller = from, ?purpose, "a peer stream begins");
         match purpose {
-            Purpose::Control => self.serve_control(caller, version, reader, writer).await,
+            Purpose::Control => self.serve_control(caller, reader, writer).await,
             Purpose::Leases => {
                 let this = self.clone();
                 self.on_log_runtime(async move {
                     let (reader, writer) = moved_here(reader, writer)?;
-                    this.serve_control(caller, version, reader, writer).await
+                    this.serve_control(caller, reader, writer).await
                 })
                 .await
             }
             Purpose::Watch(start) => match loading::progress(&self.raft) {
                 Some(progress) => refuse_watch(writer, progress).await,
-                None => self.watches.serve(start, version, reader, writer).await,
+                None => self.watches.serve(start, reader, writer).await,
             },
             Purpose::Relay {
                 to,
@@ -240,17 +238,13 @@ impl PeerListener {
                 // Leases and the log's own links may depend on this one.
                 self.on_log_runtime(async move {
                     let (reader, writer) = moved_here(reader, writer)?;
-                    relay.serve(&request, version, reader, writer).await
+                    relay.serve(&request, reader, writer).await
                 })
                 .await
             }
-            Purpose::Identify if version >= SEGMENTS => self.segments.serve(reader, writer).await,
-            // The answer to the hello was all that the caller wanted.
-            Purpose::Identify => Ok(()),
-            Purpose::Ask if version >= STORED_MESSAGES => {
-                embedded::serve(&self.store, version, reader, writer).await
-            }
-            Purpose::Link | Purpose::Ask => Err(io::Error::new(
+            Purpose::Identify => self.segments.serve(reader, writer).await,
+            Purpose::Ask => embedded::serve(&self.store, reader, writer).await,
+            Purpose::Link => Err(io::Error::new(
                 io::ErrorKind::Unsupported,
                 "a directory node has no clients to push to",
             )),
@@ -272,14 +266,12 @@ impl PeerListener {
     async fn serve_control(
         &self,
         caller: Option<PeerName>,
-        version: u8,
         reader: FrameReader<ReadHalf>,
         writer: WriteHalf,
     ) -> io::Result<()> {
         let mut sessions = LinkSessions::default();
         let ended = own_wakes::absorbing(pin!(self.answer_requests(
             caller.as_ref(),
-            version,
             reader,
             writer,
             &mut sessions
@@ -295,7 +287,6 @@ impl PeerListener {
     async fn answer_requests(
         &self,
         caller: Option<&PeerName>,
-        version: u8,
         mut reader: FrameReader<ReadHalf>,
         writer: WriteHalf,
         sessions: &mut LinkSessions,
@@ -313,7 +304,7 @@ impl PeerListener {
                 written = &mut writing => return written,
                 Some(()) = batches.next() => {}
                 Some(_) = others.join_next() => {}
-                frame = reader.next::<<Reply as TaggedAnswer>::Request>(), if has_room => {
+                frame = reader.next::<RequestFrame>(), if has_room => {
                     let Some(RequestFrame { id, request }) = frame? else {
                         return Ok(());
                     };
@@ -323,12 +314,12 @@ impl PeerListener {
                     let begun =
                         check_name(caller, &request).and_then(|()| self.requests.begin(request));
                     if let Ok(StartedRequest::Batch(..)) = begun {
-                        batches.push(answer(&self.requests, id, version, begun, &answers));
+                        batches.push(answer(&self.requests, id, begun, &answers));
                     } else {
                         let requests = self.requests.clone();
                         let answers = answers.clone();
                         others.spawn(async move {
-                            answer(&requests, id, version, begun, &answers).await
+                            answer(&requests, id, begun, &answers).await
                         });
                     }
                 }
@@ -343,22 +334,21 @@ async fn refuse_watch(mut writer: WriteHalf, why: String) -> io::Result<()> {
     framed::write(&mut writer, &ended).await
 }
 
-/// Completes the request with this number, for a caller that speaks this version.
+/// Completes the request with this number.
 async fn answer(
     requests: &Requests,
     id: u64,
-    version: u8,
     begun: Result<StartedRequest, Failure>,
     answers: &mpsc::Sender<Encoded<Reply>>,
 ) {
     let result = match begun {
-        Ok(begun) => requests.finish(begun, version).await,
+        Ok(begun) => requests.finish(begun).await,
         Err(failure) => Err(requests.refuse(failure).await),
     };
 
     let answer = Reply {
         response: Response { id, result },
-        term: Some(Term(requests.raft.term())),
+        term: Term(requests.raft.term()),
     };
     // The link may have ended.
     let _ = answers.send(framed::encode(&answer)).await;

@@ -10,7 +10,7 @@ use switchboard_peer::links::{Identity, Routes};
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
-use switchboard_wire::peer::HelloAnswer;
+use switchboard_wire::peer::{HelloAnswer, VERSION};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -73,7 +73,6 @@ impl Relay {
     pub(crate) async fn serve(
         &self,
         request: &RelayRequest,
-        version: u8,
         reader: FrameReader<ReadHalf>,
         mut writer: WriteHalf,
     ) -> io::Result<()> {
@@ -94,7 +93,7 @@ impl Relay {
             Ok(reached) => reached,
             Err(why) => return framed::write(&mut writer, &HelloAnswer::Refused { why }).await,
         };
-        framed::write(&mut writer, &self.accept(version)).await?;
+        framed::write(&mut writer, &self.accept()).await?;
 
         let (from_target, to_target) = reached.stream.into_split();
         let (from_caller, early) = reader.into_parts();
@@ -131,12 +130,12 @@ impl Relay {
             || is_gateway()
     }
 
-    fn accept(&self, version: u8) -> HelloAnswer {
+    fn accept(&self) -> HelloAnswer {
         let Identity { name, nonce, .. } = &*self.identity;
         HelloAnswer::Accepted {
             name: name.clone(),
             nonce: Arc::clone(nonce),
-            version,
+            version: VERSION,
             cluster: None,
         }
     }

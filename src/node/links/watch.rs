@@ -22,12 +22,10 @@ use switchboard_directory::Revision;
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
-use switchboard_wire::frames::WatchMessage;
-use switchboard_wire::peer::{LIVELY, Leader, Stamp, WatchFrame, WatchFrom};
-use switchboard_wire::versions::{APPS, DETACHED_CLIENTS, TOPIC_REQUESTS, WATCH_REQUESTS};
-use switchboard_wire::watch::{WatchAnswer, WatchRequest};
-use switchboard_wire::watch_frames::{
-    Extended, LAST_SEEN_UNDER_WAY, LastSeenAnswer, LastSeenRequest, NodeFrame, WatcherFrame,
+use switchboard_wire::frames::{WatchMessage, WatcherFrame};
+use switchboard_wire::peer::{Leader, WatchFrame, WatchFrom};
+use switchboard_wire::watch::{
+    LAST_SEEN_UNDER_WAY, LastSeenAnswer, LastSeenRequest, WatchAnswer, WatchRequest,
 };
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -97,7 +95,6 @@ struct Watcher<'a> {
     position: watch::Receiver<Position>,
     restarts: u64,
     lag: Histogram,
-    version: u8,
     access: SentAccess,
 }
 
@@ -106,19 +103,18 @@ impl Watches {
     pub(crate) async fn serve(
         &self,
         start: WatchFrom,
-        version: u8,
         mut requests: FrameReader<ReadHalf>,
         writer: WriteHalf,
     ) -> io::Result<()> {
         let _watching = WatchGauge::begin(&self.process);
         let mut writer = WatchWriter::new(writer);
-        self.catch_up(version, &mut writer).await?;
-        let asks_for_topics = version >= TOPIC_REQUESTS && asks_for_topics(&mut requests).await?;
+        self.catch_up(&mut writer).await?;
+        read_begin(&mut requests).await?;
 
         let position = self.hub.follow();
         let restarts = position.borrow().restarts;
         let cursor = match start {
-            WatchFrom::Snapshot | WatchFrom::Sessions => 0,
+            WatchFrom::Sessions => 0,
             WatchFrom::After(revision) => revision,
         };
         let lag = metrics::histogram!(
@@ -130,7 +126,7 @@ impl Watches {
             writer,
             cursor,
             awaited: BTreeSet::new(),
-            interest: Interest::new(&self.hub.interests, asks_for_topics),
+            interest: Interest::new(&self.hub.interests),
             stamps: PendingStamps::default(),
             last_seen: VecDeque::new(),
             load: Load::default(),
@@ -139,14 +135,11 @@ impl Watches {
             position,
             restarts,
             lag,
-            version,
-            access: SentAccess::new(version),
+            access: SentAccess::default(),
         };
 
-        match start {
-            WatchFrom::Snapshot => watcher.send_snapshot(true, !asks_for_topics).await?,
-            WatchFrom::Sessions => watcher.send_snapshot(false, !asks_for_topics).await?,
-            WatchFrom::After(_) => {}
+        if start == WatchFrom::Sessions {
+            watcher.send_snapshot().await?;
         }
 
         let ended = watcher.follow(&mut requests).await;
@@ -159,7 +152,7 @@ impl Watches {
 
     /// Waits until this node has applied all that was committed before the call. Ends the watch if
     /// that takes longer than an election.
-    async fn catch_up(&self, version: u8, writer: &mut WatchWriter) -> io::Result<()> {
+    async fn catch_up(&self, writer: &mut WatchWriter) -> io::Result<()> {
         let deadline = Deadline::after(self.confirm_within);
         let confirmed = async {
             loop {
@@ -183,19 +176,18 @@ impl Watches {
                 Ok(Err(why)) => return writer.end(&why).await,
                 Err(_) if deadline.has_passed() => return writer.end(UNCONFIRMED).await,
                 // Heartbeats keep the watcher from taking the link for dead during the wait.
-                Err(_) if version >= LIVELY => {
+                Err(_) => {
                     writer.send_frame(&Encoded::HEARTBEAT).await?;
                     writer.flush().await?;
                 }
-                Err(_) => {}
             }
         }
     }
 }
 
 impl Watcher<'_> {
-    /// Sends the current state from a frozen copy, in chunks, with or without these two parts.
-    async fn send_snapshot(&mut self, with_connections: bool, with_topics: bool) -> io::Result<()> {
+    /// Sends the sessions from a frozen copy of the state.
+    async fn send_snapshot(&mut self) -> io::Result<()> {
         let frozen = self.watches.state.frozen();
         self.send_access().await?;
         self.writer
@@ -203,18 +195,6 @@ impl Watcher<'_> {
             .await?;
         if let Some(attachments) = snapshot::attachments(&frozen) {
             self.writer.send(attachments).await?;
-        }
-
-        if with_topics {
-            for chunk in snapshot::all_topics(&frozen, self.version >= APPS) {
-                self.writer.send(chunk).await?;
-            }
-        }
-
-        let mut after = None;
-        while with_connections && let Some((last, chunk)) = snapshot::chunk(&frozen, after) {
-            self.writer.send(chunk).await?;
-            after = Some(last);
         }
 
         self.cursor = frozen.revision();
@@ -266,13 +246,12 @@ impl Watcher<'_> {
                     Ok(()) => self.send_group().await?,
                     Err(_) => return self.writer.end("this node is shutting down").await,
                 },
-                request = next_request(requests, self.version) => {
+                request = requests.next() => {
                     let Some(request) = request? else { return Ok(()) };
                     self.handle(request).await?;
 
                     // Requests that have arrived together are answered in one turn.
-                    while self.version >= WATCH_REQUESTS
-                        && let Some(request) = requests.buffered()?
+                    while let Some(request) = requests.buffered()?
                     {
                         self.handle(request).await?;
                         tokio::task::consume_budget().await;
@@ -302,7 +281,6 @@ impl Watcher<'_> {
         }
 
         if let Some(leader) = members::leader(&self.watches.raft)
-            && self.version >= LIVELY
             && self.sent_leader.as_ref() != Some(&leader)
         {
             self.sent_leader = Some(leader.clone());
@@ -313,15 +291,15 @@ impl Watcher<'_> {
 
     async fn handle(&mut self, frame: WatcherFrame) -> io::Result<()> {
         let request = match frame {
-            Extended::Other(request) => request,
-            Extended::Page(request) => {
+            WatcherFrame::Request(request) => request,
+            WatcherFrame::Page(request) => {
                 self.load.grant(request);
                 return Ok(());
             }
-            Extended::LastSeen(_) if self.last_seen.len() == LAST_SEEN_UNDER_WAY => {
+            WatcherFrame::LastSeen(_) if self.last_seen.len() == LAST_SEEN_UNDER_WAY => {
                 return self.writer.end("too many stamps with users wait").await;
             }
-            Extended::LastSeen(request) => {
+            WatcherFrame::LastSeen(request) => {
                 let stamp = WatchRequest::Stamp(request.stamp);
                 self.last_seen.push_back(request);
                 stamp
@@ -338,10 +316,6 @@ impl Watcher<'_> {
                     self.awaited.pop_last();
                 }
             }
-            WatchRequest::Load(after) => {
-                let page = snapshot::page(&state.frozen(), after, usize::MAX);
-                self.answer(page).await?;
-            }
             WatchRequest::Find { whom, keep } => {
                 let (found, gap) = lookups::answer(
                     &state.read(),
@@ -349,16 +323,10 @@ impl Watcher<'_> {
                     whom,
                     keep.then_some(&mut self.interest),
                 );
-                if let Some(gap) = gap
-                    && self.version >= DETACHED_CLIENTS
-                {
+                if let Some(gap) = gap {
                     self.answer(WatchAnswer::FormerGap(gap)).await?;
                 }
                 self.answer(found).await?;
-            }
-            WatchRequest::LoadTopics(after) => {
-                let page = snapshot::topic_page(&state.frozen(), after.as_ref(), usize::MAX);
-                self.answer(page).await?;
             }
             WatchRequest::FindTopics { topics, keep } => {
                 let parts = lookups::topics(
@@ -384,11 +352,10 @@ impl Watcher<'_> {
     /// Sends an answer at its place among the changes.
     async fn answer(&mut self, answer: WatchAnswer) -> io::Result<()> {
         let revision = match &answer {
-            WatchAnswer::Page { revision, .. }
-            | WatchAnswer::TopicPage { revision, .. }
-            | WatchAnswer::FoundTopics { revision, .. } => *revision,
+            WatchAnswer::FoundTopics { revision, .. } => *revision,
             WatchAnswer::Found { users, .. } => users.revision,
             WatchAnswer::TooMany | WatchAnswer::FormerGap(_) => self.cursor,
+            WatchAnswer::Reserved0(none) | WatchAnswer::Reserved4(none) => match *none {},
         };
 
         self.move_to(revision).await?;
@@ -403,9 +370,7 @@ impl Watcher<'_> {
                 revision: self.cursor,
                 times: self.watches.hub.last_seen(&users),
             };
-            self.writer
-                .send_extended(&NodeFrame::LastSeen(answer))
-                .await?;
+            self.writer.send(WatchMessage::LastSeen(answer)).await?;
         }
         Ok(())
     }
@@ -420,7 +385,7 @@ impl Watcher<'_> {
         };
 
         self.move_to(page.revision).await?;
-        self.writer.send_extended(&NodeFrame::Page(page)).await
+        self.writer.send(WatchMessage::Page(page)).await
     }
 
     /// Sends the changes up to exactly this applied revision.
@@ -510,27 +475,16 @@ impl Watcher<'_> {
     }
 }
 
-/// Reads the first request of a watcher, which says whether it asks for the topics that it needs.
-async fn asks_for_topics(from: &mut FrameReader<ReadHalf>) -> io::Result<bool> {
+/// Reads the first request of a watcher.
+async fn read_begin(from: &mut FrameReader<ReadHalf>) -> io::Result<()> {
     let first = Deadline::after(BEGIN_WITHIN).limit(from.next()).await;
     match first.map_err(|_| io::ErrorKind::TimedOut)?? {
-        Some(WatchRequest::Begin { asks_for_topics }) => Ok(asks_for_topics),
+        Some(WatcherFrame::Request(WatchRequest::Begin {
+            asks_for_topics: true,
+        })) => Ok(()),
         _ => Err(io::Error::new(
             io::ErrorKind::InvalidData,
             "the watcher has not begun its watch",
         )),
     }
-}
-
-/// Reads the next request of a watcher with this version. Cancel-safe.
-async fn next_request(
-    from: &mut FrameReader<ReadHalf>,
-    version: u8,
-) -> io::Result<Option<WatcherFrame>> {
-    if version >= WATCH_REQUESTS {
-        return from.next().await;
-    }
-
-    let stamp = from.next().await?;
-    Ok(stamp.map(|Stamp(stamp)| Extended::Other(WatchRequest::Stamp(stamp))))
 }

@@ -7,7 +7,7 @@ use switchboard_api::{StateError, StateHashRequest};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Directory, Revision};
 use switchboard_runtime::threads;
-use switchboard_wire::bodies::{INVARIANTS_HOLD, StateHash, hex};
+use switchboard_wire::http::{INVARIANTS_HOLD, StateHash, hex};
 use tokio::sync::Semaphore;
 
 use super::replicated::{ReplicatedDirectory, StateCopy};

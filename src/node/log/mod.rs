@@ -3,9 +3,10 @@
 mod apply_rate;
 mod comeback;
 mod ending_sessions;
-pub(super) mod format_upgrade;
+pub(super) mod formats;
 pub(super) mod hash;
 pub(super) mod proposals;
+mod replayed_changes;
 pub(super) mod replicated;
 pub(super) mod url_cipher;
 pub(super) mod view;

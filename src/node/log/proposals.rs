@@ -26,6 +26,7 @@ use switchboard_wire::peer::Failure;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::formats::{self, COMMON_FORMAT};
 use super::replicated::{ReplicatedDirectory, decode_reply, encode_entry};
 
 /// Maximum entries in flight. A few are enough, because the log shares flushes anyway, and larger
@@ -53,6 +54,7 @@ pub(crate) type ProposalResult = Result<(Revision, Outcome), Failure>;
 #[derive(Debug, Clone)]
 pub(crate) struct Proposals {
     raft: Raft,
+    state: Arc<ReplicatedDirectory>,
     queue: mpsc::Sender<QueuedProposal>,
 }
 
@@ -77,9 +79,13 @@ impl PendingProposal {
 
 impl Proposals {
     /// Creates the handle, and the end of the queue that [`run`] works on.
-    pub(crate) fn new(raft: Raft, waiting_max: usize) -> (Self, mpsc::Receiver<QueuedProposal>) {
+    pub(crate) fn new(
+        raft: Raft,
+        state: Arc<ReplicatedDirectory>,
+        waiting_max: usize,
+    ) -> (Self, mpsc::Receiver<QueuedProposal>) {
         let (queue, waiting) = mpsc::channel(waiting_max);
-        (Self { raft, queue }, waiting)
+        (Self { raft, state, queue }, waiting)
     }
 
     /// Submits a command. While disk space is short, commands that add something are refused here,
@@ -90,12 +96,27 @@ impl Proposals {
         {
             return Err(no_space(node, &space));
         }
+        self.check_format(command.format())?;
 
         let (decided, pending) = oneshot::channel();
         self.queue
             .try_send(QueuedProposal { command, decided })
             .map_err(|_| Failure::Overloaded)?;
         Ok(PendingProposal(pending))
+    }
+
+    /// Checks that no member would be left behind by an entry of this format.
+    fn check_format(&self, format: u8) -> Result<(), Failure> {
+        if format <= COMMON_FORMAT {
+            return Ok(());
+        }
+
+        // Only a leader reaches all members.
+        if self.raft.leadership().borrow().is_none() {
+            return Err(Failure::NotLeader { leader: None });
+        }
+        let state_format = self.state.read().format();
+        formats::check_readers(format, state_format, &self.raft.cannot_read(format))
     }
 
     /// Submits a command and waits for its result.
@@ -129,11 +150,12 @@ struct EntryCallers {
 }
 
 /// Packs waiting commands into entries and proposes the entries in order, until no [`Proposals`]
-/// handle is left.
+/// handle is left. Entries for an older state also raise its format.
 pub(crate) async fn run(
     raft: Raft,
     state: Arc<ReplicatedDirectory>,
     mut queue: mpsc::Receiver<QueuedProposal>,
+    memberships_max: u64,
     process: Arc<str>,
 ) {
     let commands =
@@ -147,6 +169,7 @@ pub(crate) async fn run(
     let mut waiting = VecDeque::new();
     let mut arrived = Vec::new();
     let mut gather_until = Instant::now();
+    let mut has_common_format = false;
 
     loop {
         let has_room =
@@ -158,8 +181,15 @@ pub(crate) async fn run(
                     && (Instant::now() >= gather_until || is_worth_an_entry(&waiting))))
         {
             gather_until = Instant::now() + GATHER_MAX;
-            let (entry, callers) = take_entry(&mut waiting);
+            let (mut entry, callers) = take_entry(&mut waiting);
             commands.record(entry.commands.len() as f64);
+
+            has_common_format = has_common_format || state.read().format() >= COMMON_FORMAT;
+            if !has_common_format {
+                // It comes last, because the callers get the outcomes in order.
+                entry.commands.push(formats::adoption(memberships_max));
+            }
+
             let of_entry = callers.ops;
             let mut proposal = propose(raft.clone(), entry, callers, duration.clone());
 

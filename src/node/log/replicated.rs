@@ -10,13 +10,11 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use switchboard_directory::{
-    AppCommand, AppOutboxes, Applied, Command, Directory, Entry, Event, FORMAT_3, FORMAT_8,
-    FORMAT_12, MemberCommand, MemberEvent, MemberRules, MessageRules, Outcome, Revision,
-    add_changes,
+    AppCommand, AppOutboxes, Applied, Command, Directory, Entry, Event, MemberCommand, MemberRules,
+    MessageRules, Outcome, Revision,
 };
 use switchboard_push::view::{FormerConnections, Reachability, Waiters};
-use switchboard_raft::{Formats, FrozenState, StateMachine};
-use switchboard_runtime::lock::Lock;
+use switchboard_raft::{FrozenState, StateMachine};
 use switchboard_runtime::threads;
 use switchboard_wire::server_ends::ServerEnd;
 use tokio::sync::{oneshot, watch};
@@ -25,6 +23,8 @@ use tokio::time::Instant;
 use super::apply_rate::ApplyRate;
 use super::comeback::Comeback;
 use super::ending_sessions::EndingSessions;
+use super::formats::FORMATS;
+use super::replayed_changes::ReplayedChanges;
 use super::url_cipher::UrlCipher;
 use crate::changes::closed_connections::RetainedSessionEnd;
 use crate::changes::files::SegmentFiles;
@@ -34,16 +34,6 @@ use crate::ends::Ends;
 use crate::ends::gateways::GatewayLoss;
 use crate::ends::servers::EndCandidates;
 use crate::metrics::OpMetrics;
-
-/// Formats of log entries and states. An entry begins with the number of its format. The newest
-/// format is written only after all members have reported that they read it, so that nodes can be
-/// replaced one by one. Only entries that need it use it, so that an earlier release can take over
-/// a state without them.
-pub(crate) const FORMATS: Formats = Formats {
-    oldest: FORMAT_3,
-    newest: FORMAT_12,
-    writes: FORMAT_3,
-};
 
 /// Wait for the lock of the state after which a thread hands its other tasks over. Heartbeats must
 /// not wait for a reader that has lost its processor.
@@ -75,8 +65,7 @@ pub(crate) struct ReplicatedDirectory {
     /// Whether the latest entry had a rare command. A node without a majority relies on the keys
     /// and the rules on its disk.
     needs_commit_mark: AtomicBool,
-    /// Changes of channels from before format 8, which the state does not hold.
-    unstored: Lock<AppOutboxes>,
+    replayed_changes: ReplayedChanges,
     session_ended: watch::Sender<()>,
     departure: watch::Sender<()>,
     access_changed: watch::Sender<()>,
@@ -136,7 +125,7 @@ impl ReplicatedDirectory {
             waiters: Waiters::default(),
             apply_rate: ApplyRate::default(),
             replay_cost: AtomicU64::new(0),
-            unstored: Lock::default(),
+            replayed_changes: ReplayedChanges::default(),
             session_ended: watch::Sender::default(),
             departure: watch::Sender::default(),
             access_changed: watch::Sender::default(),
@@ -173,14 +162,13 @@ impl ReplicatedDirectory {
         }
     }
 
-    /// Applies an entry under the lock of the state. Also returns the servers that it has ended,
-    /// and its member events.
+    /// Applies an entry under the lock of the state. Also returns the servers that it has ended.
     fn change_state(
         &self,
         index: Revision,
         entry: &Entry,
         is_proposer: bool,
-    ) -> (Applied, Vec<ServerEnd>, Vec<MemberEvent>, Owners) {
+    ) -> (Applied, Vec<ServerEnd>, Owners) {
         let mut directory = self.write();
         let candidates = EndCandidates::before(&directory, entry);
         let ending = EndingSessions::before(&directory, entry);
@@ -199,6 +187,8 @@ impl ReplicatedDirectory {
         self.ends.note_gateways(losses, &applied.events);
         self.ends
             .note_disconnects(&directory, entry, &applied, is_proposer);
+        self.replayed_changes
+            .note(&directory, entry.at_ms, &applied.channel_changes);
         self.departed.note(index, &applied.events);
         self.reachability.note(&applied.events);
         self.waiters.note(&applied.events);
@@ -207,7 +197,7 @@ impl ReplicatedDirectory {
         if !applied.ends.is_empty() || directory.has_new_absences() {
             self.departure.send_replace(());
         }
-        (applied, server_ends, directory.take_member_events(), owners)
+        (applied, server_ends, owners)
     }
 
     /// Cipher for the URLs in the state.
@@ -215,24 +205,12 @@ impl ReplicatedDirectory {
         &self.urls
     }
 
-    /// Changes of channels that wait for the webhooks of their apps: the older ones in memory, and
+    /// Changes of channels that wait for the webhooks of their apps: those of an old log, and then
     /// those in the state.
     pub(crate) fn outboxes(&self) -> [AppOutboxes; 2] {
-        let stored = self.read().outboxes().clone();
-        [self.unstored.lock().clone(), stored]
-    }
-
-    /// Forgets the changes in memory that were posted.
-    pub(crate) fn forget_unstored(&self) {
         let directory = self.read();
-        let mut unstored = self.unstored.lock();
-
-        for (app, mut outbox) in std::mem::take(&mut *unstored) {
-            outbox.forget(directory.posted(&app));
-            if !outbox.changes.is_empty() && directory.apps().get(&app).is_some() {
-                unstored.insert(app, outbox);
-            }
-        }
+        let replayed = self.replayed_changes.unposted(&directory);
+        [replayed, directory.outboxes().clone()]
     }
 
     /// Subscribes to all applied entries.
@@ -423,8 +401,7 @@ impl StateMachine for ReplicatedDirectory {
             )
         })?;
 
-        let (mut applied, server_ends, members, owners) =
-            self.change_state(index, &entry, reply.is_some());
+        let (mut applied, server_ends, owners) = self.change_state(index, &entry, reply.is_some());
         #[cfg(feature = "simulation")]
         if let Some(world) = switchboard_runtime::simulation::world() {
             world.applied(index, &entry);
@@ -439,14 +416,6 @@ impl StateMachine for ReplicatedDirectory {
 
         if !applied.ends.is_empty() {
             self.session_ended.send_replace(());
-        }
-        if !applied.channel_changes.is_empty() && self.read().format() < FORMAT_8 {
-            add_changes(
-                &mut self.unstored.lock(),
-                index,
-                entry.at_ms,
-                applied.channel_changes.into_iter(),
-            );
         }
 
         // Version 0 creates an app, which must not see the changes of a removed one with its id.
@@ -466,8 +435,14 @@ impl StateMachine for ReplicatedDirectory {
             }
         }
         let ends = RetainedSessionEnd::all(applied.ends, &server_ends);
-        self.hub
-            .publish(index, entry.at_ms, applied.events, ends, members, owners);
+        self.hub.publish(
+            index,
+            entry.at_ms,
+            applied.events,
+            ends,
+            applied.member_events,
+            owners,
+        );
 
         if !entry.commands.iter().all(is_routine) {
             // Keys, logouts, apps and rules change without events.

@@ -17,7 +17,7 @@ use switchboard_push::view::{
 };
 use switchboard_raft::Raft;
 use switchboard_runtime::clock;
-use switchboard_wire::delivery::Batch;
+use switchboard_wire::delivery::SmallList;
 use switchboard_wire::peer::Who;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -130,7 +130,7 @@ impl View for NodeView {
         })
     }
 
-    fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<Batch<Endpoints>> {
+    fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<SmallList<Endpoints>> {
         let directory = self.state.read();
         let mut left = ENDPOINTS_AT_ONCE;
 

@@ -1,8 +1,6 @@
 //! Requests of carriers about the attachments of their session streams.
 
-use switchboard_directory::{
-    AttachRefused, AttachmentCommand, AttachmentId, Command, FORMAT_11, Outcome,
-};
+use switchboard_directory::{AttachRefused, AttachmentCommand, AttachmentId, Command, Outcome};
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure};
 
 use super::Requests;
@@ -14,20 +12,12 @@ impl Requests {
         &self,
         command: AttachmentCommand,
     ) -> Result<Answer, Failure> {
-        if self.state.read().format() < FORMAT_11 {
-            self.check_format(FORMAT_11)?;
-        }
-
         let command = Command::Attachment(command);
-        answer(self.gateway_versions.propose(command).await)
+        answer(self.proposals.propose(command).await)
     }
 
     /// Ends the session of a stream whose key or app has ended.
     pub(super) async fn lose_unauthorized(&self, id: AttachmentId) -> Result<Answer, Failure> {
-        // Only an attached session proves that all members and gateways know attachments.
-        if !self.state.read().is_server(id.epoch) {
-            return self.change_attachment(AttachmentCommand::Lose(id)).await;
-        }
         answer(self.proposals.propose_alone(unauthorized_loss(id)).await)
     }
 }

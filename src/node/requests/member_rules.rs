@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use switchboard_directory::limits::{RULES_MAX, RULES_OF_ALL_APPS_MAX};
-use switchboard_directory::{
-    Batch, Command, FORMAT_12, MemberCommand, MemberRule, Outcome, RuleRefused, scope,
-};
+use switchboard_directory::{Command, MemberCommand, MemberRule, Outcome, RuleRefused, scope};
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure, MembershipPage};
 
 use super::Requests;
@@ -17,24 +15,15 @@ impl Requests {
     /// Stores a rule, if this node leads.
     pub(super) async fn put_member_rule(&self, rule: Arc<MemberRule>) -> Result<Answer, Failure> {
         self.confirm_leadership().await?;
-        let memberships_max = self.memberships_max;
-
-        // The format has an entry of its own. A follower can show the rule to a gateway before the
-        // leader applies it, and the leader must not strip the joins of that gateway.
-        if self.state.read().format() < FORMAT_12 {
-            self.check_format(FORMAT_12)?;
-            let upgrade = Command::Member(MemberCommand::SetLimit(memberships_max));
-            self.proposals.propose(upgrade).await?;
-        }
 
         let command = MemberCommand::PutRule {
             rule,
-            memberships_max,
+            memberships_max: self.memberships_max,
         };
         self.propose_member_rule(command).await
     }
 
-    /// Removes a rule, if this node leads. A refusal leaves the format as it is.
+    /// Removes a rule, if this node leads.
     pub(super) async fn remove_member_rule(&self, name: Arc<str>) -> Result<Answer, Failure> {
         self.confirm_leadership().await?;
 
@@ -70,23 +59,6 @@ impl Requests {
             }
             other => unreachable!("a rule has an outcome of its own, not {other:?}"),
         }
-    }
-
-    /// Keeps memberships and reports out of the log of a cluster that never had a member rule. A
-    /// node of an earlier release could not read them.
-    pub(super) fn strip_early_members(&self, batch: &mut Batch) -> Result<(), Failure> {
-        if !batch.has_members() {
-            return Ok(());
-        }
-
-        // Only a leader in office has applied the entries of its predecessors.
-        if self.raft.leadership().borrow().is_none() {
-            return Err(Failure::NotLeader { leader: None });
-        }
-        if self.state.read().format() < FORMAT_12 {
-            batch.strip_members();
-        }
-        Ok(())
     }
 
     /// Lists the topics after `after` that have the user as a member.

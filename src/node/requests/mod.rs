@@ -16,30 +16,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_directory::limits::{BATCH_OPS_MAX, NAME_BYTES_MAX};
+use switchboard_directory::limits::BATCH_OPS_MAX;
 use switchboard_directory::{
-    AppCommand, AppRefused, AuditRecord, Batch, Command, Epoch, FORMAT_4, FORMAT_5, FORMAT_10,
-    KeyRefused, Op, OpenRefused, OpenSession, Outcome, Reason, Revision, Webhook,
+    AppCommand, AppRefused, AuditRecord, Command, Epoch, KeyRefused, OpenRefused, OpenSession,
+    Outcome, Reason, Revision, Webhook,
 };
 use switchboard_peer::Directory;
 use switchboard_peer::lease;
 use switchboard_push::GatewayPeer;
 use switchboard_raft as raft;
 use switchboard_raft::{MemberRole, MemberState, Raft, Role};
-use switchboard_runtime::secrets;
-use switchboard_wire::bodies::{Member, RaftGroup, cluster_id};
-use switchboard_wire::peer::{
-    Answer, ChangeRefusal, ChangeRefused, Failure, GroupChange, Hello, SPEAKS,
-};
+use switchboard_wire::http::{Member, cluster_id};
+use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure, GroupChange, Hello};
+use switchboard_wire::raft_group::RaftGroup;
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
 use switchboard_wire::store_copy::StoreAnswer;
 
 use crate::app_secrets::AppSecrets;
 use crate::changes::hub::WatchHub;
-use crate::gateway_versions::GatewayVersions;
 use crate::leases::Leases;
 use crate::leases::crash_detection::is_gone;
-use crate::log::format_upgrade::FormatUpgrade;
 use crate::log::proposals::{PendingProposal, Proposals};
 use crate::log::replicated::ReplicatedDirectory;
 use crate::log::view::NodeView;
@@ -82,10 +78,8 @@ pub(super) struct Requests {
     /// Maximum memberships of each app, which the leader writes into the log.
     pub(super) memberships_max: u64,
     pub(super) hello: Arc<Hello>,
-    pub(super) format_upgrade: FormatUpgrade,
     pub(super) webhook_secrets: WebhookSecrets,
     pub(super) app_secrets: Arc<AppSecrets>,
-    pub(super) gateway_versions: Arc<GatewayVersions>,
     pub(super) stores: StoreChooser,
     pub(super) mover: Arc<StoreMover>,
     /// Held while a refused request is counted and recorded, so that a flood can't pass the count.
@@ -109,10 +103,7 @@ impl Requests {
         }
         self.check_loaded(&request)?;
 
-        let body = self.with_sealed_secret(request);
-        self.upgrade_format_for_long_names(&body)?;
-
-        match body {
+        match request {
             DirectoryRequest::Batch(batch) if batch.size() > BATCH_OPS_MAX => {
                 Err(Failure::Refused {
                     why: format!(
@@ -122,8 +113,6 @@ impl Requests {
                 })
             }
             DirectoryRequest::Batch(mut batch) => {
-                self.upgrade_format_for_takeovers(&batch)?;
-                self.strip_early_members(&mut batch)?;
                 let names = NewNames::of_custom_gateway(&self.state.read(), &batch);
                 if names.is_some() {
                     reasons::complete_batch(&self.state.read(), &mut batch);
@@ -139,97 +128,8 @@ impl Requests {
         }
     }
 
-    /// Encrypts the secret of a new webhook. The secret stays as it is while a member runs an
-    /// earlier release, which could not sign requests as the next leader.
-    fn with_sealed_secret(&self, mut request: DirectoryRequest) -> DirectoryRequest {
-        if let DirectoryRequest::PutWebhook(webhook)
-        | DirectoryRequest::PutDelayedWebhook { webhook, .. } = &mut request
-            && let Some(sealed) = self.webhook_secrets.sealed(&webhook.secret)
-            && self.raft.cannot_read(FORMAT_5).is_empty()
-        {
-            webhook.secret = sealed;
-        }
-        request
-    }
-
-    /// Proposes format 4 of the log ahead of a request with a longer user name, so that the state
-    /// accepts the name. While a member can't read that format, all members refuse such names.
-    fn upgrade_format_for_long_names(&self, body: &DirectoryRequest) -> Result<(), Failure> {
-        let is_longer = |user: &Arc<str>| user.len() > NAME_BYTES_MAX;
-        let has_longer = match body {
-            DirectoryRequest::Batch(batch) if batch.size() <= BATCH_OPS_MAX => batch
-                .ops
-                .iter()
-                .any(|op| matches!(op, Op::Register(register) if is_longer(&register.user))),
-            DirectoryRequest::Ban { user, .. } => is_longer(user),
-            DirectoryRequest::PutWebhook(webhook) => {
-                webhook.user.iter().chain(&webhook.prefix).any(is_longer)
-            }
-            _ => false,
-        };
-
-        if !has_longer || self.state.read().format() >= FORMAT_4 {
-            return Ok(());
-        }
-
-        // One long name must not refuse the other operations.
-        if matches!(body, DirectoryRequest::Batch(_)) && !self.raft.cannot_read(FORMAT_4).is_empty()
-        {
-            return Ok(());
-        }
-        self.upgrade_format(FORMAT_4)
-    }
-
-    /// Proposes format 10 of the log ahead of a connection with `newest_wins` in an app with a
-    /// limit. This does not wait until the app is full, because a member may be out of reach then.
-    /// While a member can't read that format, all members refuse takeovers in a full app.
-    fn upgrade_format_for_takeovers(&self, batch: &Batch) -> Result<(), Failure> {
-        let is_needed = {
-            let state = self.state.read();
-            batch
-                .ops
-                .iter()
-                .any(|op| matches!(op, Op::Register(register) if state.needs_format_10(register)))
-        };
-
-        if is_needed && self.raft.cannot_read(FORMAT_10).is_empty() {
-            // Proposals keep their order, so the batch need not wait for the outcome.
-            self.proposals.submit(Command::AdoptForm10)?;
-        }
-        Ok(())
-    }
-
-    /// Proposes format 5 of the log ahead of a webhook with an encrypted secret. An earlier release
-    /// would sign with the encrypted text.
-    fn upgrade_format_for_secret(&self, webhook: &Webhook) -> Result<(), Failure> {
-        if secrets::is_sealed(webhook.secret.reveal()) {
-            self.upgrade_format(FORMAT_5)
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Proposes a log format, unless the state has it or a newer one.
-    fn upgrade_format(&self, format: u8) -> Result<(), Failure> {
-        if self.state.read().format() >= format {
-            return Ok(());
-        }
-
-        self.check_format(format)?;
-        self.proposals.submit(if format == FORMAT_4 {
-            Command::AdoptForm4
-        } else {
-            Command::AdoptForm5
-        })?;
-        Ok(())
-    }
-
-    /// Completes a request that has begun, and returns the answer. The caller speaks `version`.
-    pub(super) async fn finish(
-        &self,
-        begun: StartedRequest,
-        version: u8,
-    ) -> Result<Answer, Failure> {
+    /// Completes a request that has begun, and returns the answer.
+    pub(super) async fn finish(&self, begun: StartedRequest) -> Result<Answer, Failure> {
         let result = match begun {
             StartedRequest::Batch(pending, names) => match pending.decided().await {
                 Ok((_, Outcome::Batch(result))) => {
@@ -242,7 +142,7 @@ impl Requests {
                 Err(failure) => Err(failure),
             },
             // Boxed, so that the future of a batch stays small.
-            StartedRequest::Other(request) => Box::pin(self.carry_out(request, version)).await,
+            StartedRequest::Other(request) => Box::pin(self.carry_out(request)).await,
         };
 
         match result {
@@ -251,20 +151,19 @@ impl Requests {
         }
     }
 
-    async fn carry_out(&self, request: DirectoryRequest, version: u8) -> Result<Answer, Failure> {
+    async fn carry_out(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
         match request {
-            DirectoryRequest::OpenSession(open) => self.open(open, version).await,
+            DirectoryRequest::OpenSession(open) => self.open(open).await,
             DirectoryRequest::EndSession {
                 epoch,
                 reason,
                 fenced,
             } => self.end(epoch, reason, fenced).await,
-            DirectoryRequest::Renew { epoch, handled } => self.renew(epoch, handled, version).await,
+            DirectoryRequest::Renew { epoch, handled } => self.renew(epoch, handled).await,
             DirectoryRequest::Disconnect(disconnect) => {
                 self.request_releases(Command::Disconnect(disconnect)).await
             }
             DirectoryRequest::Ban { user, ban } => {
-                self.format_upgrade.ensure_shares().await;
                 self.request_releases(Command::Ban { user, ban }).await
             }
             DirectoryRequest::Unban { user } => self.unban(user).await,
@@ -280,10 +179,10 @@ impl Requests {
             DirectoryRequest::Loading => Ok(self.loading_with_leader_view().await),
             DirectoryRequest::LoadingMembers => self.loading_members(),
             DirectoryRequest::Change(GroupChange::Remove { id }) => {
-                self.remove_with_store(id, Loss::OfDeadStore, version).await
+                self.remove_with_store(id, Loss::OfDeadStore).await
             }
             DirectoryRequest::Change(GroupChange::RemoveKeepingStore { id }) => {
-                self.remove_with_store(id, Loss::Never, version).await
+                self.remove_with_store(id, Loss::Never).await
             }
             DirectoryRequest::Change(change) => self.change(change).await,
             DirectoryRequest::Find(whom) => self.find(&whom).await,
@@ -291,10 +190,10 @@ impl Requests {
                 self.last_seen(&users, revision).await
             }
             DirectoryRequest::Rule(RuleRequest::MoveStore(node)) => {
-                self.move_store(node, Loss::OfDeadStore, version).await
+                self.move_store(node, Loss::OfDeadStore).await
             }
             DirectoryRequest::Rule(RuleRequest::MoveKeepingStore(node)) => {
-                self.move_store(node, Loss::Never, version).await
+                self.move_store(node, Loss::Never).await
             }
             DirectoryRequest::Rule(request) => self.change_rules(request).await,
             DirectoryRequest::PutMemberRule(rule) => self.put_member_rule(rule).await,
@@ -312,7 +211,7 @@ impl Requests {
                 Ok(Answer::ServerEnds(self.state.ends.of_servers(epoch)))
             }
             DirectoryRequest::Batch(_) => unreachable!("a batch is begun as one"),
-            other => self.in_newer_format(other).await,
+            other => self.change_records(other).await,
         }
     }
 
@@ -359,26 +258,22 @@ impl Requests {
     /// Begins and completes a request.
     pub(super) async fn answer(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
         match self.begin(request) {
-            Ok(begun) => self.finish(begun, SPEAKS.1).await,
+            Ok(begun) => self.finish(begun).await,
             Err(failure) => Err(self.refuse(failure).await),
         }
     }
 
     /// Opens a session. If another process holds the name, asks that process whether it still
     /// exists.
-    async fn open(&self, mut open: OpenSession, version: u8) -> Result<Answer, Failure> {
+    async fn open(&self, mut open: OpenSession) -> Result<Answer, Failure> {
         let lease = Duration::from_millis(open.lease_ms.into());
         if let Err(why) = lease::check(lease, self.election_max) {
             return Ok(Answer::NotOpened { why });
         }
 
         if let Some(url) = &mut open.addresses.deliver_url {
-            self.seal_url(url).await;
+            self.seal_url(url);
         }
-        let _turn = match self.gateway_versions.admit(&open, version).await {
-            Ok(turn) => turn,
-            Err(why) => return Ok(Answer::NotOpened { why }),
-        };
 
         for _ in 0..OPEN_ATTEMPTS {
             let (_, outcome) = self
@@ -388,7 +283,6 @@ impl Requests {
             match outcome {
                 Outcome::Opened(Ok(epoch)) => {
                     self.leases.opened(epoch, open.lease_ms);
-                    self.gateway_versions.note(epoch, version);
                     return Ok(Answer::Opened {
                         epoch,
                         lease_ms: open.lease_ms,
@@ -428,33 +322,14 @@ impl Requests {
         Err(Failure::Overloaded)
     }
 
-    /// Renews a lease. Ends the session instead if its gateway lacks a feature that is in use.
-    async fn renew(&self, epoch: Epoch, handled: Revision, version: u8) -> Result<Answer, Failure> {
+    /// Renews a lease.
+    async fn renew(&self, epoch: Epoch, handled: Revision) -> Result<Answer, Failure> {
         let is_custom = self
             .state
             .read()
             .session(epoch)
             .is_none_or(|live| live.session.addresses.peer.is_none());
-        let answer = self.leases.renew(epoch, handled, is_custom).await?;
-
-        let Some(feature) = self.gateway_versions.note(epoch, version) else {
-            return Ok(answer);
-        };
-
-        let gateway = self
-            .state
-            .read()
-            .session(epoch)
-            .map(|live| live.session.gateway.to_string());
-        tracing::warn!(
-            gateway,
-            epoch,
-            feature,
-            "a gateway loses its session: its release lacks a feature that is in use"
-        );
-        // Not fenced: the gateway runs, and serves its clients until it gets this answer.
-        self.end(epoch, Reason::Expired, false).await?;
-        Ok(Answer::Gone)
+        self.leases.renew(epoch, handled, is_custom).await
     }
 
     /// Proposes a command that asks gateways to close connections.
@@ -483,20 +358,23 @@ impl Requests {
         }
     }
 
-    /// Encrypts the credentials in a new URL, unless a member could not use them as the next
-    /// leader.
-    async fn seal_url(&self, url: &mut Arc<str>) {
-        if let Some(sealed) = self.state.urls().sealed(url)
-            && self.format_upgrade.ensure_format_8().await
-        {
+    /// Encrypts the credentials in a new URL.
+    fn seal_url(&self, url: &mut Arc<str>) {
+        if let Some(sealed) = self.state.urls().sealed(url) {
             *url = sealed;
         }
     }
 
+    /// Encrypts the secret and the URL of a new webhook.
+    fn seal_webhook(&self, webhook: &mut Webhook) {
+        if let Some(sealed) = self.webhook_secrets.sealed(&webhook.secret) {
+            webhook.secret = sealed;
+        }
+        self.seal_url(&mut webhook.url);
+    }
+
     async fn put_webhook(&self, mut webhook: Webhook) -> Result<Answer, Failure> {
-        self.format_upgrade.ensure_shares().await;
-        self.seal_url(&mut webhook.url).await;
-        self.upgrade_format_for_secret(&webhook)?;
+        self.seal_webhook(&mut webhook);
 
         match self.proposals.propose(Command::PutWebhook(webhook)).await? {
             (_, Outcome::WebhookPut(id)) => Ok(Answer::WebhookPut(id)),
@@ -518,11 +396,9 @@ impl Requests {
         }
     }
 
-    /// Carries out a request that needs a newer format of the log. The first such request does not
-    /// wait: it is refused unless all members are known to read that format.
-    async fn in_newer_format(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
+    /// Carries out a change of logouts, delayed webhooks, apps, keys or the audit log.
+    async fn change_records(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
         let refused = |kind, why| Ok(Answer::Changed(Err(ChangeRefused { kind, why })));
-        self.format_upgrade.ensure_shares().await;
 
         match &request {
             DirectoryRequest::PutApp(app) if !self.wait_for_end_of_remains(&app.id).await => {
@@ -546,9 +422,9 @@ impl Requests {
                         return refused(ChangeRefusal::Conflict, why);
                     }
                 }
-                self.propose_in_format(request).await
+                self.propose_record(request).await
             }
-            _ => self.propose_in_format(request).await,
+            _ => self.propose_record(request).await,
         }
     }
 
@@ -565,7 +441,7 @@ impl Requests {
         Deadline::after(REMAINS_WITHIN).limit(gone).await.is_ok()
     }
 
-    async fn propose_in_format(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
+    async fn propose_record(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
         let command = match request {
             DirectoryRequest::RevokeTokens { user, revocation } => {
                 Command::RevokeTokens { user, revocation }
@@ -574,8 +450,7 @@ impl Requests {
                 mut webhook,
                 offline_after_ms,
             } => {
-                self.seal_url(&mut webhook.url).await;
-                self.upgrade_format_for_secret(&webhook)?;
+                self.seal_webhook(&mut webhook);
                 Command::PutPatientWebhook {
                     webhook,
                     offline_after_ms,
@@ -592,7 +467,7 @@ impl Requests {
 
                 Command::App(AppCommand::Put(match repeated {
                     Some(stored) => stored,
-                    None => self.app_secrets.sealed(&app, &self.format_upgrade).await,
+                    None => self.app_secrets.sealed(&app),
                 }))
             }
             DirectoryRequest::RemoveApp(id) => Command::App(AppCommand::Remove(id)),
@@ -611,12 +486,8 @@ impl Requests {
                     .map(AuditRecord::within_limits)
                     .collect(),
             ),
-            other => unreachable!("{other:?} is carried out without a new format"),
+            other => unreachable!("{other:?} has a handler of its own"),
         };
-
-        if self.state.read().format() < command.format() {
-            self.check_format(command.format())?;
-        }
 
         let removes_app = matches!(command, Command::App(AppCommand::Remove(_)));
         let refused = |kind, why: &dyn ToString| {
@@ -625,7 +496,7 @@ impl Requests {
                 why: why.to_string(),
             })))
         };
-        match self.gateway_versions.propose(command).await? {
+        match self.proposals.propose(command).await? {
             (
                 revision,
                 Outcome::TokensRevoked(Ok(_)) | Outcome::KeyPut(Ok(_)) | Outcome::KeyRemoved(true),
@@ -652,25 +523,6 @@ impl Requests {
             (_, Outcome::App(Err(why))) => refused(ChangeRefusal::Conflict, &why),
             (_, other) => unreachable!("none of these has this outcome: {other:?}"),
         }
-    }
-
-    fn check_format(&self, format: u8) -> Result<(), Failure> {
-        if self.raft.leadership().borrow().is_none() {
-            return Err(Failure::NotLeader { leader: None });
-        }
-
-        let cannot = self.raft.cannot_read(format);
-        if cannot.is_empty() {
-            return Ok(());
-        }
-
-        let nodes: Vec<String> = cannot.iter().map(ToString::to_string).collect();
-        let why = format!(
-            "the first use of this needs all directory nodes, so that none is left that can't read it; node {} runs an \
-             earlier release, or was not reached since this leader started: upgrade it, start it, or remove it",
-            nodes.join(", node ")
-        );
-        Err(Failure::Refused { why })
     }
 
     async fn end(&self, epoch: Epoch, reason: Reason, fenced: bool) -> Result<Answer, Failure> {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use switchboard_directory::{AuditRecord, Directory, FORMAT_8};
+use switchboard_directory::{AuditRecord, Directory};
 
 /// Maximum records of refused requests of one key.
 const REFUSALS_OF_KEY_MAX: usize = 100;
@@ -22,9 +22,7 @@ pub(super) fn is_refusal(record: &AuditRecord) -> bool {
 /// Checks that the audit log has room for the record of a refused request.
 pub(super) fn check(directory: &Directory, record: &AuditRecord) -> Result<(), String> {
     let competes = |stored: &AuditRecord| {
-        directory.format() < FORMAT_8
-            || stored.key == record.key
-            || stored.action_and_app().1 == record.action_and_app().1
+        stored.key == record.key || stored.action_and_app().1 == record.action_and_app().1
     };
 
     let mut of_key = 0;

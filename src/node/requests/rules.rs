@@ -1,6 +1,6 @@
 //! Requests that change message rules.
 
-use switchboard_directory::{Command, FORMAT_9, Outcome, RuleCommand, RuleRefused, scope};
+use switchboard_directory::{Command, Outcome, RuleCommand, RuleRefused, scope};
 use switchboard_push::view::View;
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure};
 use switchboard_wire::request::RuleRequest;
@@ -26,10 +26,6 @@ impl Requests {
     }
 
     pub(super) async fn propose_rule(&self, command: RuleCommand) -> Result<Answer, Failure> {
-        if self.state.read().format() < FORMAT_9 {
-            self.check_format(FORMAT_9)?;
-        }
-
         let refused = |kind, why: RuleRefused| {
             Err(ChangeRefused {
                 kind,
@@ -37,7 +33,7 @@ impl Requests {
             })
         };
         let command = Command::Rule(command);
-        let changed = match self.gateway_versions.propose(command).await? {
+        let changed = match self.proposals.propose(command).await? {
             (revision, Outcome::Rule(Ok(_))) => Ok(revision),
             (_, Outcome::Rule(Err(why @ RuleRefused::Invalid))) => {
                 return Err(Failure::Refused {
@@ -55,7 +51,7 @@ impl Requests {
         Ok(Answer::Changed(changed))
     }
 
-    /// Command for a request. A refusal here writes no entry, and so leaves the format as it is.
+    /// Command for a request. A refusal here writes no entry.
     fn rule_command(&self, request: RuleRequest) -> Result<RuleCommand, ChangeRefused> {
         let refused = |kind, why| Err(ChangeRefused { kind, why });
         let rules = self.state.rules();

@@ -11,7 +11,6 @@ use switchboard_push::view::View;
 use switchboard_raft::MemberRole;
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure, GroupChange};
 use switchboard_wire::store_copy::StoreAnswer;
-use switchboard_wire::versions::STORE_MOVES;
 
 use super::Requests;
 use crate::store_move::{Destination, Loss, MoveFailure};
@@ -27,15 +26,7 @@ fn refused(kind: ChangeRefusal, why: String) -> Result<Answer, Failure> {
 }
 
 /// Answer that makes the caller ask again.
-fn moving(version: u8) -> Result<Answer, Failure> {
-    match version {
-        STORE_MOVES.. => Ok(Answer::Store(StoreAnswer::Moving)),
-        _ => refused(
-            ChangeRefusal::Busy,
-            String::from("the message store is being copied; repeat the request"),
-        ),
-    }
-}
+const MOVING: Answer = Answer::Store(StoreAnswer::Moving);
 
 /// Refusal of a change that would give up a living store. A repeated request may find the store
 /// dead, so this refusal is not one that callers repeat by themselves.
@@ -49,7 +40,7 @@ fn keeping_store(why: &str) -> Result<Answer, Failure> {
 }
 
 /// Adds the cause of a loss to the answer of a change that was made.
-fn with_loss(answer: Answer, loss: Option<MoveFailure>, version: u8) -> Answer {
+fn with_loss(answer: Answer, loss: Option<MoveFailure>) -> Answer {
     let Answer::Changed(Ok(revision)) = answer else {
         return answer;
     };
@@ -61,11 +52,7 @@ fn with_loss(answer: Answer, loss: Option<MoveFailure>, version: u8) -> Answer {
         why,
         "the message store leaves its node without its messages"
     );
-    if version >= STORE_MOVES {
-        Answer::Store(StoreAnswer::Lost { revision, why })
-    } else {
-        answer
-    }
+    Answer::Store(StoreAnswer::Lost { revision, why })
 }
 
 impl Requests {
@@ -74,7 +61,6 @@ impl Requests {
         &self,
         id: u64,
         allowed: Loss,
-        version: u8,
     ) -> Result<Answer, Failure> {
         let removal = GroupChange::Remove { id };
         let destination = Destination::AwayFrom(id);
@@ -110,19 +96,14 @@ impl Requests {
         }
 
         match failure {
-            None => moving(version),
+            None => Ok(MOVING),
             Some(failure) if failure.is_store_alive => keeping_store(&failure.why),
-            loss => Ok(with_loss(self.change(removal).await?, loss, version)),
+            loss => Ok(with_loss(self.change(removal).await?, loss)),
         }
     }
 
     /// Gives the embedded store to a node.
-    pub(super) async fn move_store(
-        &self,
-        node: u64,
-        allowed: Loss,
-        version: u8,
-    ) -> Result<Answer, Failure> {
+    pub(super) async fn move_store(&self, node: u64, allowed: Loss) -> Result<Answer, Failure> {
         self.confirm_leadership().await?;
         if self.stores.is_external {
             let why =
@@ -143,21 +124,19 @@ impl Requests {
             .advance(Destination::Node(node), allowed, answer_by.left())
             .await
             .err();
-        // A caller of an earlier release would not ask again.
         if loss.is_none()
-            && version >= STORE_MOVES
             && answer_by
                 .limit(self.mover.change_lock.lock())
                 .await
                 .is_err()
         {
-            return moving(version);
+            return Ok(MOVING);
         }
 
         let former = self.view.store_choice();
         match loss {
             None if former.is_some_and(|store| !store.is_external && store.node != node) => {
-                moving(version)
+                Ok(MOVING)
             }
             Some(failure) if failure.is_store_alive => keeping_store(&failure.why),
             loss => {
@@ -165,7 +144,7 @@ impl Requests {
                     store: StoreChoice::new(node, false),
                     former,
                 };
-                Ok(with_loss(self.propose_rule(command).await?, loss, version))
+                Ok(with_loss(self.propose_rule(command).await?, loss))
             }
         }
     }

@@ -1,7 +1,6 @@
 //! Webhooks of apps: the leader posts the changes of channels, and records its progress in the log.
 //!
-//! The changes wait in the outboxes of the state. Until all nodes can read format 8, each node
-//! keeps them in its memory instead, and the log records only the progress of the slowest receiver.
+//! The changes wait in the outboxes of the state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +17,7 @@ use switchboard_api::webhook_sender::{
 };
 use switchboard_deadline::Deadline;
 use switchboard_directory::{
-    App, AppCommand, AppOutboxes, AppWebhook, Command, DeadLetter, FORMAT_8, FeedPlace, Outcome,
+    App, AppCommand, AppOutboxes, AppWebhook, Command, DeadLetter, FeedPlace, Outcome,
     ReceiverProgress, ReceiverReport, Revision, WebhookReport,
 };
 use switchboard_runtime::clock;
@@ -27,7 +26,8 @@ use tokio::task::JoinSet;
 use super::TICK;
 use super::channel_source::ChannelSource;
 use crate::leases::Leases;
-use crate::log::format_upgrade::FormatUpgrade;
+use crate::log::proposals::Proposals;
+use crate::log::replicated::ReplicatedDirectory;
 
 /// Time that an arrival may take from its proposal to this node, in ms.
 const COMMIT_MS: u64 = 100;
@@ -37,7 +37,8 @@ const READ_MAX: usize = 256;
 
 /// Task that posts the outboxes of all apps while this node leads.
 pub(crate) struct AppWebhooks {
-    pub(crate) format_upgrade: FormatUpgrade,
+    pub(crate) state: Arc<ReplicatedDirectory>,
+    pub(crate) proposals: Proposals,
     pub(crate) leases: Leases,
     pub(crate) poster: Arc<WebhookPoster>,
     pub(crate) dead_after: Duration,
@@ -62,7 +63,7 @@ impl AppWebhooks {
         let mut report = Deadline::after(Duration::ZERO);
         let mut dropped = BTreeMap::new();
         let mut has_waiting = false;
-        let mut turns = self.leases.turns(TICK, &self.format_upgrade.state);
+        let mut turns = self.leases.turns(TICK, &self.state);
 
         loop {
             turns.next(has_waiting).await;
@@ -87,14 +88,7 @@ impl AppWebhooks {
 
             if report.has_passed() {
                 report = Deadline::after(REPORT_EVERY);
-                let has_webhooks = || apps.iter().any(|app| !app.webhooks.is_empty());
-                let is_needed =
-                    self.format_upgrade.state.read().format() < FORMAT_8 && has_webhooks();
-
                 // The next round makes up for what fails.
-                if is_needed {
-                    let _ = report.limit(self.format_upgrade.ensure_format_8()).await;
-                }
                 let _ = report.limit(self.forget_posted(&senders, &waiting)).await;
             }
         }
@@ -110,8 +104,7 @@ impl AppWebhooks {
         let mut waiting = BTreeMap::new();
         let mut totals = BTreeMap::<Arc<str>, u64>::new();
 
-        self.format_upgrade.state.forget_unstored();
-        for (app, outbox) in self.format_upgrade.state.outboxes().iter().flatten() {
+        for (app, outbox) in self.state.outboxes().iter().flatten() {
             if let Some((last, _)) = outbox.changes.get_max() {
                 waiting.insert(Arc::clone(app), last.revision);
             }
@@ -153,7 +146,7 @@ impl AppWebhooks {
 
     fn start(&self, app: &App, key: u64, webhook: &AppWebhook) -> RunningSender {
         let (posted, mut recorded) = {
-            let directory = self.format_upgrade.state.read();
+            let directory = self.state.read();
             let known = directory
                 .outboxes()
                 .get(&app.id)
@@ -175,7 +168,8 @@ impl AppWebhooks {
             recorded,
             |read| OutboxRoute {
                 receiver,
-                format_upgrade: self.format_upgrade.clone(),
+                state: Arc::clone(&self.state),
+                proposals: self.proposals.clone(),
                 source: ChannelSource::default(),
                 read,
                 posted: Arc::clone(&posted),
@@ -201,8 +195,8 @@ impl AppWebhooks {
                 app: Arc::clone(app),
                 posted,
             });
-            if posted > self.format_upgrade.state.read().posted(app) {
-                proposals.push(self.format_upgrade.proposals.propose(command));
+            if posted > self.state.read().posted(app) {
+                proposals.push(self.proposals.propose(command));
             }
         }
 
@@ -220,7 +214,8 @@ fn posted_of(report: &WebhookReport) -> Revision {
 /// Route from the outbox of an app to one of its receivers.
 struct OutboxRoute {
     receiver: AppReceiver,
-    format_upgrade: FormatUpgrade,
+    state: Arc<ReplicatedDirectory>,
+    proposals: Proposals,
     source: ChannelSource,
     /// Place before which everything was read.
     read: FeedPlace,
@@ -231,7 +226,7 @@ impl OutboxRoute {
     /// Reads the next changes. Returns whether more are there.
     fn read_on(&mut self) -> bool {
         let now_ms = clock::wall_ms();
-        let outboxes = self.format_upgrade.state.outboxes();
+        let outboxes = self.state.outboxes();
         let of_app = outboxes
             .iter()
             .filter_map(|outboxes: &AppOutboxes| outboxes.get(&self.receiver.app.id));
@@ -291,7 +286,7 @@ impl Route for OutboxRoute {
     }
 
     fn record(&self, report: WebhookReport, letters: Vec<DeadLetter>) -> BoxFuture<'static, bool> {
-        let format_upgrade = self.format_upgrade.clone();
+        let proposals = self.proposals.clone();
         let posted = Arc::clone(&self.posted);
         let up_to = posted_of(&report);
         let command = Command::App(AppCommand::ReportReceiver(Box::new(ReceiverReport {
@@ -302,13 +297,9 @@ impl Route for OutboxRoute {
         })));
 
         let recorded = async move {
-            // Before format 8 the log has no reports of single receivers.
-            let is_stored = format_upgrade.state.read().format() >= FORMAT_8;
-            if is_stored {
-                let result = format_upgrade.proposals.propose(command).await;
-                if !matches!(result, Ok((_, Outcome::App(Ok(true))))) {
-                    return false;
-                }
+            let result = proposals.propose(command).await;
+            if !matches!(result, Ok((_, Outcome::App(Ok(true))))) {
+                return false;
             }
 
             posted.fetch_max(up_to, Ordering::Relaxed);

@@ -14,11 +14,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use switchboard_wire::peer::{
-    ClusterMark, FRAME_BYTES_MAX, Hello, HelloAnswer, LIVELY, PREAMBLE, Purpose, SPEAKS,
-    common_version,
+    ClusterMark, FRAME_BYTES_MAX, Hello, HelloAnswer, PREAMBLE, Purpose, VERSION,
 };
 use switchboard_wire::tagged;
-use switchboard_wire::versions::TAGGED_FRAMES;
 
 /// First bytes of a link that belongs to `raft/`.
 pub const RAFT_PREAMBLE: [u8; 5] = *b"SWBR\x01";
@@ -94,8 +92,6 @@ pub struct OutgoingLink {
     /// Cluster id and revision of a directory node. `None` if the node has no state, and for other
     /// processes.
     pub cluster: Option<ClusterMark>,
-    /// Version of the protocol for all further frames.
-    pub version: u8,
     /// Whether a directory node relays the link.
     pub relayed: bool,
 }
@@ -118,8 +114,6 @@ pub enum IncomingLink {
         hello: Hello,
         /// Name in the certificate of the caller, on an encrypted link.
         caller: Option<PeerName>,
-        /// Version of the protocol for all further frames.
-        version: u8,
         /// Frames from the caller.
         reader: FrameReader<ReadHalf>,
         /// Frames to the caller.
@@ -144,13 +138,10 @@ pub(super) async fn send_hello(mut stream: Stream, hello: &Hello) -> io::Result<
     let PeerDetails {
         name,
         nonce,
-        version,
         cluster,
     } = check_accepted(reader.expect().await?)?;
-    reader.set_limit(frame_bytes_max(&hello.purpose, version));
-    if version >= LIVELY {
-        reader.set_silence_max(LIVELY_SILENCE_MAX);
-    }
+    reader.set_limit(frame_bytes_max(&hello.purpose));
+    reader.set_silence_max(LIVELY_SILENCE_MAX);
 
     Ok(OutgoingLink {
         reader,
@@ -158,39 +149,34 @@ pub(super) async fn send_hello(mut stream: Stream, hello: &Hello) -> io::Result<
         name,
         nonce,
         cluster,
-        version,
         relayed: false,
     })
 }
 
-/// Name, random id, version and cluster of the process that accepted a link.
+/// Name, random id and cluster of the process that accepted a link.
 pub(super) struct PeerDetails {
     name: String,
     nonce: Arc<str>,
-    version: u8,
     cluster: Option<ClusterMark>,
 }
 
-/// Checks that the other side has accepted the hello, in a version that this process speaks.
+/// Checks that the other side has accepted the hello, in the version of this process.
 pub(super) fn check_accepted(answer: HelloAnswer) -> io::Result<PeerDetails> {
     let refused = |why| Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     match answer {
         HelloAnswer::Accepted {
             name,
             nonce,
-            version,
+            version: VERSION,
             cluster,
-        } => match common_version((version, version)) {
-            Some(_) => Ok(PeerDetails {
-                name,
-                nonce,
-                version,
-                cluster,
-            }),
-            None => refused(format!(
-                "{name} wants to speak version {version} of the protocol, this process {SPEAKS:?}"
-            )),
-        },
+        } => Ok(PeerDetails {
+            name,
+            nonce,
+            cluster,
+        }),
+        HelloAnswer::Accepted { name, version, .. } => refused(format!(
+            "{name} wants to speak version {version} of the protocol, this process {VERSION}"
+        )),
         HelloAnswer::Refused { why } => refused(why),
     }
 }
@@ -281,40 +267,48 @@ async fn greet_in_time(
         );
         return refuse(&mut writer, &hello.from, why).await;
     }
-    let Some(version) = common_version(hello.speaks) else {
-        let why = format!(
-            "{} speaks versions {SPEAKS:?} of the protocol, the caller {:?}",
-            me.name, hello.speaks
-        );
-        let why = format!("{why}; upgrade the older process");
+    if let Err(why) = check_version(&me.name, hello.speaks) {
         return refuse(&mut writer, &hello.from, why).await;
-    };
+    }
 
     let answer = HelloAnswer::Accepted {
         name: me.name.clone(),
         nonce: Arc::clone(&me.nonce),
-        version,
+        version: VERSION,
         cluster,
     };
     framed::write(&mut writer, &answer).await?;
 
-    reader.set_limit(frame_bytes_max(&hello.purpose, version));
+    reader.set_limit(frame_bytes_max(&hello.purpose));
     Ok(IncomingLink::Peer {
         hello,
         caller,
-        version,
         reader,
         writer,
     })
 }
 
+/// Checks that a caller speaks the version of the process `me`. The error names the remedy.
+fn check_version(me: &str, (oldest, newest): (u8, u8)) -> Result<(), String> {
+    if newest < VERSION {
+        return Err(format!(
+            "{me} speaks version {VERSION} of the protocol, and the caller at most version {newest}; upgrade all \
+             processes to Switchboard 0.6.0 first"
+        ));
+    }
+    if oldest > VERSION {
+        return Err(format!(
+            "{me} speaks version {VERSION} of the protocol, and the caller at least version {oldest}; upgrade {me}"
+        ));
+    }
+    Ok(())
+}
+
 /// Maximum length of the frames after the hello.
-fn frame_bytes_max(purpose: &Purpose, version: u8) -> usize {
-    let is_tagged = matches!(purpose, Purpose::Link | Purpose::Ask) && version >= TAGGED_FRAMES;
-    if is_tagged {
-        tagged::FRAME_BYTES_MAX
-    } else {
-        FRAME_BYTES_MAX
+fn frame_bytes_max(purpose: &Purpose) -> usize {
+    match purpose {
+        Purpose::Link | Purpose::Ask => tagged::FRAME_BYTES_MAX,
+        _ => FRAME_BYTES_MAX,
     }
 }
 

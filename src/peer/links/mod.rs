@@ -16,11 +16,3 @@ pub use greeting::{
 pub use persistent_link::PersistentLink;
 pub use request_link::{BrokenLink, PendingRequest, RequestLink, TaggedAnswer};
 pub use routes::{RoutedLink, Routes};
-pub use switchboard_wire::frames::Reply;
-
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    BrokenLink as BrokenStream, IncomingLink as IncomingStream, OutgoingLink as OutgoingStream,
-    PersistentLink as PersistentStream, RequestLink as RequestStream, RoutedLink as RoutedStream,
-};

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_deadline::Deadline;
+use switchboard_deadline::{Backoff, Deadline};
 use switchboard_runtime::random;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -153,6 +153,7 @@ impl Target {
         name: String,
         mut pause: Duration,
     ) -> RequestLink<A> {
+        let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         loop {
             sleep(random::jittered(pause, 0.3)).await;
             if let Ok(calls) = self.connect::<A>().await
@@ -160,7 +161,7 @@ impl Target {
             {
                 return calls;
             }
-            pause = (pause * 2).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+            pause = backoff.next_pause();
         }
     }
 }

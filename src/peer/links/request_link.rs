@@ -17,10 +17,9 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
 use super::{OutgoingLink, Routes};
-use switchboard_wire::frames::{
-    DeliverFrame, LinkAnswer, LinkRequest, QueryAnswer, QueryRequest, Reply, STOP_NOTICE,
-};
-use switchboard_wire::peer::{ClusterMark, Delivered, GatewayRequest, GatewayResponse, Hello};
+use switchboard_wire::delivery::{BatchResults, DeliveryBatch};
+use switchboard_wire::frames::{Reply, STOP_NOTICE};
+use switchboard_wire::peer::{ClusterMark, GatewayRequest, GatewayResponse, Hello};
 use switchboard_wire::request::RequestFrame;
 use switchboard_wire::store_link::{StoreRequest, StoreResponse};
 
@@ -61,49 +60,31 @@ impl TaggedAnswer for Reply {
     }
 }
 
-impl TaggedAnswer for LinkAnswer {
-    type Request = LinkRequest;
-
-    fn id(&self) -> u64 {
-        self.id()
-    }
-
-    fn is_interim(&self) -> bool {
-        self.early_results().is_some()
-    }
-
-    fn is_farewell(&self) -> bool {
-        self.id() == STOP_NOTICE
-    }
-}
-
-impl TaggedAnswer for QueryAnswer {
-    type Request = QueryRequest;
-
-    fn id(&self) -> u64 {
-        self.id()
-    }
-
-    fn is_farewell(&self) -> bool {
-        self.id() == STOP_NOTICE
-    }
-}
-
-/// Form of the answer before version 14.
-impl TaggedAnswer for Delivered {
-    type Request = DeliverFrame;
+impl TaggedAnswer for BatchResults {
+    type Request = DeliveryBatch;
 
     fn id(&self) -> u64 {
         self.id
     }
+
+    fn is_interim(&self) -> bool {
+        self.early.is_some()
+    }
+
+    fn is_farewell(&self) -> bool {
+        self.id == STOP_NOTICE
+    }
 }
 
-/// Form of the answer before version 14.
 impl TaggedAnswer for GatewayResponse {
     type Request = GatewayRequest;
 
     fn id(&self) -> u64 {
         self.id
+    }
+
+    fn is_farewell(&self) -> bool {
+        self.id == STOP_NOTICE
     }
 }
 
@@ -132,7 +113,6 @@ pub struct RequestLink<A: TaggedAnswer> {
     address: String,
     name: String,
     cluster: Option<ClusterMark>,
-    version: u8,
     relayed: bool,
     _tasks: JoinSet<()>,
 }
@@ -227,7 +207,6 @@ impl<A: TaggedAnswer> RequestLink<A> {
             address: address.to_owned(),
             name: dialed.name,
             cluster: dialed.cluster,
-            version: dialed.version,
             relayed: dialed.relayed,
             _tasks: tasks,
         }
@@ -237,11 +216,6 @@ impl<A: TaggedAnswer> RequestLink<A> {
     /// processes.
     pub fn cluster(&self) -> Option<ClusterMark> {
         self.cluster
-    }
-
-    /// Version of the protocol that both sides speak.
-    pub fn version(&self) -> u8 {
-        self.version
     }
 
     /// Whether the link still works, as far as this process knows.
@@ -279,10 +253,7 @@ impl<A: TaggedAnswer> RequestLink<A> {
     }
 
     /// Sends the request that `body` makes from its id. Requests leave in the order of these calls.
-    pub async fn send<Q: Into<A::Request>>(
-        &self,
-        body: impl FnOnce(u64) -> Q,
-    ) -> PendingRequest<A> {
+    pub async fn send(&self, body: impl FnOnce(u64) -> A::Request) -> PendingRequest<A> {
         // A caller that gives up this wait leaves nothing behind.
         let slot = self.queue.reserve().await;
 
@@ -293,7 +264,7 @@ impl<A: TaggedAnswer> RequestLink<A> {
 
         let is_queued = slot.is_ok();
         if let Ok(slot) = slot {
-            slot.send(framed::encode(&body(id).into()));
+            slot.send(framed::encode(&body(id)));
         }
         if !is_queued || !self.is_open() {
             // The reader may have cleared the table before this request entered it.

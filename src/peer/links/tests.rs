@@ -12,12 +12,12 @@ use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 
 use super::{HTTP_PREAMBLE, Identity, IncomingLink, RAFT_PREAMBLE, RoutedLink, Routes, greet};
-use switchboard_wire::peer::{Hello, HelloAnswer, Purpose};
+use switchboard_wire::peer::{Hello, HelloAnswer, Purpose, VERSION};
 
 /// Credentials of a process.
 #[derive(Clone, Copy)]
 enum Kind {
-    /// None, as in earlier releases.
+    /// None.
     Plain,
     /// The cluster secret; others without it are accepted.
     Migrating,
@@ -110,6 +110,25 @@ async fn dial(
         .dial(&process.address, &hello, within())
         .await
         .map(|dialed| dialed.name)
+}
+
+#[tokio::test]
+async fn a_caller_without_our_version_is_told_how_to_upgrade() {
+    let node = Process::start(PeerName::node(1), Kind::Plain).await;
+    let routes = routes(PeerName::gateway("gw-1"), Kind::Plain);
+    let dial = async |speaks| {
+        let hello = Hello {
+            speaks,
+            ..Hello::new("test", "gateway gw-1", Purpose::Identify)
+        };
+        routes.dial(&node.address, &hello, within()).await
+    };
+
+    assert!(dial((3, VERSION)).await.is_ok());
+    let too_old = dial((3, VERSION - 1)).await.unwrap_err().to_string();
+    assert!(too_old.contains("to Switchboard 0.6.0 first"), "{too_old}");
+    let too_new = dial((VERSION + 1, VERSION + 1)).await.unwrap_err();
+    assert!(too_new.to_string().contains("upgrade node 1"), "{too_new}");
 }
 
 #[tokio::test]
@@ -269,10 +288,7 @@ async fn a_process_that_starts_between_two_attempts_is_reached_directly() {
             .await
             .unwrap();
         let IncomingLink::Peer {
-            version,
-            reader,
-            mut writer,
-            ..
+            reader, mut writer, ..
         } = greeted
         else {
             panic!("no hello")
@@ -281,7 +297,7 @@ async fn a_process_that_starts_between_two_attempts_is_reached_directly() {
         let answer = HelloAnswer::Accepted {
             name: identity.name,
             nonce: identity.nonce,
-            version,
+            version: VERSION,
             cluster: None,
         };
         framed::write(&mut writer, &answer).await.unwrap();

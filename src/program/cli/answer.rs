@@ -4,8 +4,9 @@ use std::ops::Deref;
 
 use axum::http::header::WARNING;
 use serde::de::DeserializeOwned;
-use switchboard_runtime::net::http::{Response, without_secrets};
-use switchboard_wire::bodies::{ErrorBody, ErrorCode};
+use switchboard_client::apis::Response;
+use switchboard_runtime::net::http::without_secrets;
+use switchboard_wire::http::{ErrorBody, ErrorCode};
 
 use super::{CommandError, Exit, print};
 
@@ -67,7 +68,7 @@ impl Deref for Answer {
 impl CommandError {
     /// Creates the error for a refusal by the API. `what` names the attempted action.
     pub(super) fn of_answer(what: &str, answer: &Answer) -> Self {
-        let Ok(ErrorBody { error, more }) = serde_json::from_slice(&answer.body) else {
+        let Ok(ErrorBody { error, more, .. }) = serde_json::from_slice(&answer.body) else {
             return Self::of_foreign_answer(what, answer, &format!("answered {}", answer.status));
         };
 

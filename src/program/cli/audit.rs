@@ -1,7 +1,7 @@
 //! `switchboard audit`: control and admin requests with their callers.
 
 use clap::Args;
-use switchboard_wire::bodies::{AuditEntry, AuditList, InApp};
+use switchboard_wire::http::{AuditEntry, AuditList, InApp};
 
 use super::http::{ApiClient, query};
 use super::name_kind::NameKind;

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use bytes::{Buf, Bytes};
 use serde::Serialize;
-use switchboard_runtime::net::http::{ClientError, ResponseStream};
+use switchboard_client::apis::{AnswerStream, NoAnswer};
 use switchboard_runtime::threads;
 use tokio::runtime::Handle;
 
@@ -148,11 +148,11 @@ impl<'a> Destination<'a> {
     pub(super) async fn download<T: Send + 'static>(
         self,
         from: &str,
-        stream: ResponseStream,
+        stream: AnswerStream,
         verify: fn(&mut dyn Read) -> io::Result<T>,
     ) -> Result<(T, u64), CommandError> {
         let total = stream
-            .headers
+            .headers()
             .get("content-length")
             .and_then(|length| length.to_str().ok()?.parse().ok());
         let runtime = Handle::current();
@@ -236,13 +236,13 @@ impl<'a> Destination<'a> {
 
 /// Reason why a transfer ended early.
 enum Failure {
-    Receive(ClientError),
+    Receive(NoAnswer),
     Write(io::Error),
 }
 
 /// Blocking reader of a backup stream, which writes all that it receives to a file or a pipe.
 struct Transfer {
-    stream: ResponseStream,
+    stream: AnswerStream,
     runtime: Handle,
     to: File,
     /// Rest of the last part.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::Method;
 use clap::{Args, Subcommand};
-use switchboard_wire::bodies::{BanAnswer, BanBody, BanList};
+use switchboard_wire::http::{BanAnswer, BanBody, BanList};
 
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded, query};
 use super::print::{self, or_none};

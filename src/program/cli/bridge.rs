@@ -16,7 +16,7 @@ use switchboard_bridge::{Bridge, Broker};
 use switchboard_runtime::{clock, net};
 use switchboard_wire::peer::Ack;
 
-use super::http::ApiClient;
+use super::http;
 use super::push::{AckArg, StoreArgs};
 use super::times::duration;
 use super::{ApiOptions, CommandError, Exit, KeyText, print};
@@ -205,8 +205,8 @@ pub(super) async fn run(args: &BridgeArgs) -> Result<(), CommandError> {
     // Each push that waits for its client has a connection to the API.
     net::raise_open_files_limit();
 
-    let targets = ApiClient::new(&common.api)?.targets()?;
-    let bridge = Bridge::new(targets, common.rules(), common.changes.request());
+    let client = http::for_bridge(&common.api)?;
+    let bridge = Bridge::new(client, common.rules(), common.changes.request());
 
     let shutdown = Shutdown::default();
     let mut tasks = housekeeping(&shutdown);

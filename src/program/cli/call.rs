@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use switchboard_runtime::clock::millis;
-use switchboard_wire::bodies::{
-    Applied, CallBody, CallResponse, ErrorBody, ErrorCode, HandlerError,
-};
+use switchboard_wire::http::{Applied, CallBody, CallResponse, ErrorBody, ErrorCode, HandlerError};
 
 use super::answer::Answer;
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
@@ -158,10 +156,10 @@ fn refusal(what: &str, answer: &Answer) -> CommandError {
         Some(error) if error.applied == Some(Applied::Unknown) => {
             CommandError::new(Exit::Timeout, format!("{what}: {}", error.message))
         }
-        Some(error) if error.code == ErrorCode::NotFound => CommandError::new(
-            Exit::Failed,
-            format!("{what}: {} knows no calls; upgrade it", answer.api()),
-        ),
+        // The route itself is missing, which says nothing about the receiver.
+        Some(error) if error.code == ErrorCode::NotFound => {
+            CommandError::new(Exit::Failed, format!("{what}: {}", error.message))
+        }
         _ if answer.status.is_server_error() && !is_unavailable => {
             let why = format!(
                 "{what}: {} answered {}; the client may have carried out the call",

@@ -236,7 +236,9 @@ fn unwritten(path: &Path, error: &io::Error) -> CommandError {
 fn show(file: &Path, output: OutputOptions) -> Result<(), CommandError> {
     let refused = |why: String| CommandError::new(Exit::Usage, format!("cert show: {why}"));
     let bytes = read_bytes(file).map_err(|error| refused(error.to_string()))?;
-    let facts = read_facts(bytes).ok_or_else(|| {
+    let facts = read_facts(bytes)
+        .map_err(|why| refused(format!("{} can't be read: {why}", file.display())))?;
+    let facts = facts.ok_or_else(|| {
         refused(format!(
             "{} holds no certificate in PEM or DER",
             file.display()
@@ -315,7 +317,9 @@ mod tests {
             ),
         ] {
             issue(dir, year, &owner, output).unwrap();
-            let facts = read_facts(std::fs::read(dir.join(file)).unwrap()).unwrap();
+            let facts = read_facts(std::fs::read(dir.join(file)).unwrap())
+                .unwrap()
+                .unwrap();
             assert_eq!(facts.name(), name);
             let refused = issue(dir, year, &owner, output).unwrap_err().message;
             assert!(refused.contains("exists already"), "{refused}");

@@ -8,9 +8,9 @@ use clap::Args;
 use futures_util::future::join_all;
 use serde::Serialize;
 use switchboard_api::diagnosis::with_hosts;
+use switchboard_client::apis::NoAnswer;
 use switchboard_node::offline::{self, DirectoryFacts};
-use switchboard_runtime::net::http::ClientError;
-use switchboard_wire::bodies::{
+use switchboard_wire::http::{
     Cluster, ErrorBody, ErrorCode, INVARIANTS_HOLD, Member, PushResults, StateHash, Stats,
 };
 
@@ -219,7 +219,7 @@ impl LiveCheck {
         }
     }
 
-    /// Faults in the setup of custom gateways. An earlier release reports none.
+    /// Faults in the setup of custom gateways.
     async fn warnings(&self) -> Vec<String> {
         let answers = self
             .ask_all::<PushResults>("/v1/cluster/pushes?local=true", STATUS_WITHIN)
@@ -390,7 +390,7 @@ impl LiveCheck {
 #[derive(Debug, thiserror::Error)]
 enum NodeError {
     #[error(transparent)]
-    Request(#[from] ClientError),
+    Request(#[from] NoAnswer),
     #[error(transparent)]
     Body(#[from] serde_json::Error),
     #[error("{api} is no directory node")]

@@ -1,7 +1,7 @@
 //! `switchboard connections`: list of connections.
 
 use clap::{Args, Subcommand};
-use switchboard_wire::bodies::{ConnectionBody, ConnectionList};
+use switchboard_wire::http::{ConnectionBody, ConnectionList};
 
 use super::http::{ApiClient, query};
 use super::name_kind::NameKind;

@@ -1,7 +1,7 @@
 //! Current problems, as `status` and `servers` print them.
 
 use switchboard_api::diagnosis::Finding;
-use switchboard_wire::bodies::FindingLevel;
+use switchboard_wire::http::FindingLevel;
 
 use super::{CommandError, print};
 

@@ -16,7 +16,7 @@ use switchboard_runtime::net::http::{
     Client, ClientError, Response, connect_unverified, without_secrets,
 };
 use switchboard_runtime::net::{self, split_address};
-use switchboard_wire::bodies::ErrorBody;
+use switchboard_wire::http::ErrorBody;
 
 use super::{CommandError, Exit, print, times};
 

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde::Deserialize;
 use switchboard_api::diagnosis::UserRecord;
-use switchboard_wire::bodies::HistoryBody;
+use switchboard_wire::http::HistoryBody;
 
 use super::http::{ApiClient, encoded};
 use super::phrases::labelled;

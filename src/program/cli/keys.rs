@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use switchboard_directory::limits::DEFAULT_APP;
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::{InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
+use switchboard_wire::http::{InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
 
 use super::answer::Answer;
 use super::details::Details;
@@ -207,9 +207,7 @@ async fn create(args: &CreateArgs) -> Result<(), CommandError> {
         topics: topics.clone(),
     };
 
-    // A release without apps ignores the header, but refuses this field.
-    let body =
-        serde_json::to_vec(&InApp::new(api.app(), body)).expect("a body of ours has a JSON form");
+    let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
     let answer = ApiClient::new(api)?
         .post("/v1/keys", body.into(), None, ANSWER_TIMEOUT)
         .await?;

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use switchboard_directory::ConnectionId;
-use switchboard_wire::bodies::{DisconnectAnswer, DisconnectBody};
+use switchboard_wire::http::{DisconnectAnswer, DisconnectBody};
 
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded, query};
 use super::phrases::counted;
@@ -71,12 +71,10 @@ async fn kick_one(args: &KickArgs, client: &ApiClient, id: &str) -> Result<(), C
 }
 
 async fn kick_user(args: &KickArgs, client: &ApiClient, user: &str) -> Result<(), CommandError> {
-    let body = DisconnectBody {
-        code: Some(args.code),
-        reason: args.reason.clone(),
-        devices: args.device.clone(),
-        ..DisconnectBody::default()
-    };
+    let mut body = DisconnectBody::default();
+    body.code = Some(args.code);
+    body.reason.clone_from(&args.reason);
+    body.devices.clone_from(&args.device);
     let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
     let path = format!("/v1/users/{}/disconnect", encoded(user));
     let answer = client
@@ -88,6 +86,7 @@ async fn kick_user(args: &KickArgs, client: &ApiClient, user: &str) -> Result<()
         disconnected,
         pending,
         revision,
+        ..
     } = answer.parse("kick")?;
     if disconnected == 0 {
         let with = if args.device.is_empty() {

@@ -1,7 +1,7 @@
 //! `switchboard logout`: revokes the tokens of a user.
 
 use clap::Args;
-use switchboard_wire::bodies::{LogoutAnswer, LogoutBody};
+use switchboard_wire::http::{LogoutAnswer, LogoutBody};
 
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::{ApiOptions, CommandError, print};

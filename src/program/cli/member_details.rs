@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use switchboard_api::diagnosis::ProcessList;
 use switchboard_deadline::Deadline;
-use switchboard_wire::bodies::{Cluster, Info, Member};
+use switchboard_wire::http::{Cluster, Info, Member};
 
 use super::details::{self, Details};
 use super::http::ApiClient;

@@ -6,7 +6,7 @@ use axum::http::Method;
 use clap::{ArgGroup, Args, Subcommand};
 use switchboard_directory::limits::PRESENCE_GRACE_MS_MAX;
 use switchboard_runtime::clock::millis;
-use switchboard_wire::bodies::{MemberRuleBody, MemberRuleInfo, MemberRuleList};
+use switchboard_wire::http::{MemberRuleBody, MemberRuleInfo, MemberRuleList};
 
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::rules::{remove, trimmed};

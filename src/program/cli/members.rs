@@ -8,7 +8,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use switchboard_api::diagnosis::with_hosts;
 use switchboard_runtime::net::is_name_of;
-use switchboard_wire::bodies::{
+use switchboard_wire::http::{
     AddMemberBody, Cluster, KEEP_MESSAGES_HEADER, LeaderAnswer, Member, MemberAnswer,
     MemberRemoved, MemberRole, TransferLeaderBody,
 };
@@ -170,7 +170,7 @@ pub(super) async fn run(args: &MembersArgs) -> Result<(), CommandError> {
 async fn remove(id: u64, api: &ApiOptions) -> Result<(), CommandError> {
     let client = ApiClient::new(api)?;
 
-    // The removal reports an API that fails, and works with a release that has no store.
+    // The removal itself reports an API that fails.
     let store = client
         .get("/v1/message-store?consistency=cached")
         .await

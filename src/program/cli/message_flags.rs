@@ -4,7 +4,7 @@ use std::io::Read;
 use std::path::Path;
 
 use serde_json::value::RawValue;
-use switchboard_runtime::net::decode_text;
+use switchboard_runtime::net::decode_document;
 
 use super::{CommandError, Exit};
 use crate::config::blanks::plain_between_tokens;
@@ -74,5 +74,6 @@ fn read(file: &Path) -> Result<String, CommandError> {
             "{error}; give a file that this user may read, or - for stdin"
         ))
     })?;
-    decode_text(&bytes).ok_or_else(|| failed("it is no text in UTF-8 or UTF-16"))
+    let text = decode_document(&bytes).map_err(|error| failed(&format!("it is {error}")))?;
+    Ok(text.into_owned())
 }

@@ -59,6 +59,7 @@ mod tests;
 mod times;
 mod token;
 mod topics;
+mod transport;
 mod watch;
 mod webhooks;
 mod whereis;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::{CommandError, Exit, print};
 use crate::file_owner::OwnerChange;
-use crate::installation::{is_data_dir, standalone_node_dir};
+use crate::installation::{is_data_dir, serve_node_dir};
 
 /// Checks that the data directory of a node exists and is readable. `flag` is the flag that names
 /// it.
@@ -14,9 +14,9 @@ pub(super) fn check_data_dir(flag: &str, dir: &Path) -> Result<(), CommandError>
     let shown = dir.display();
     let why = match std::fs::read_dir(dir) {
         Ok(_) if is_data_dir(dir) => return Ok(()),
-        Ok(_) if is_data_dir(&standalone_node_dir(dir)) => format!(
-            "this is the data directory of `serve` or `standalone`; give that of its node, {}",
-            standalone_node_dir(dir).display()
+        Ok(_) if is_data_dir(&serve_node_dir(dir)) => format!(
+            "this is the data directory of `serve`; give that of its node, {}",
+            serve_node_dir(dir).display()
         ),
         Ok(_) => String::from(
             "this is no data directory of a node; give the one that a node was started with",
@@ -98,7 +98,7 @@ mod tests {
             );
         }
 
-        let of_node = standalone_node_dir(dir.path());
+        let of_node = serve_node_dir(dir.path());
         std::fs::create_dir(&of_node).unwrap();
         std::fs::write(of_node.join("identity"), "").unwrap();
         assert!(refused(dir.path()).ends_with(of_node.to_str().unwrap()));

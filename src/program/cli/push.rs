@@ -7,8 +7,8 @@ use axum::http::{HeaderName, HeaderValue};
 use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::PushBody;
-use switchboard_wire::bodies::{PushAnswer, PushOutcome};
+use switchboard_wire::http::PushBody;
+use switchboard_wire::http::{PushAnswer, PushOutcome};
 use switchboard_wire::peer::{Ack, ReplyError};
 
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
@@ -222,17 +222,11 @@ pub(super) async fn run(args: &PushArgs) -> Result<(), CommandError> {
         show(&pushed, message.api.output)?;
     }
 
-    let problem = match (&pushed.position, message.storing.store, pushed.outcome) {
-        (None, Some(true), _) => {
-            "the message was not stored, because the API is of an earlier release"
-        }
-        (None, _, PushOutcome::Failed) => "no target was reached; try again",
-        _ => return Ok(()),
-    };
-    Err(CommandError::new(
-        Exit::Failed,
-        format!("{what}: {problem}"),
-    ))
+    if pushed.position.is_none() && pushed.outcome == PushOutcome::Failed {
+        let message = format!("{what}: no target was reached; try again");
+        return Err(CommandError::new(Exit::Failed, message));
+    }
+    Ok(())
 }
 
 impl MessageArgs {
@@ -261,10 +255,8 @@ fn body(message: &MessageArgs) -> Result<PushBody, CommandError> {
 
 fn show(pushed: &PushAnswer, output: OutputOptions) -> Result<(), CommandError> {
     let outcome = match pushed.outcome {
-        PushOutcome::Delivered => "delivered",
         PushOutcome::Partial => "partly delivered",
-        PushOutcome::Failed => "failed",
-        PushOutcome::Accepted => "accepted",
+        outcome => outcome.as_str(),
     };
     let PushAnswer {
         id,

@@ -5,9 +5,9 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use clap::ValueEnum;
 use switchboard_api::diagnosis::with_hosts;
+use switchboard_client::apis::Response;
 use switchboard_deadline::Deadline;
-use switchboard_runtime::net::http::{ClientError, Response};
-use switchboard_wire::bodies::{Cluster, ErrorBody};
+use switchboard_wire::http::{Cluster, ErrorBody};
 use tokio::time::sleep;
 
 use super::answer::Answer;
@@ -94,7 +94,7 @@ pub(super) async fn wait(
     ))
 }
 
-/// Creates the client as soon as its key file exists: `standalone` writes that at its first start.
+/// Creates the client as soon as its key file exists: `serve` writes that at its first start.
 async fn create_client(api: &ApiOptions, deadline: Deadline) -> Result<ApiClient, CommandError> {
     loop {
         // In this order, so that a file which appears in between fails no attempt.
@@ -119,21 +119,8 @@ async fn check(client: &ApiClient, wanted: Readiness) -> Result<(), NotReady> {
     for api in client.apis() {
         match client.get_at(api, "/readyz", ANSWER_TIMEOUT).await {
             Ok(answer) => return check_at(client, api, answer, wanted).await,
-            Err(error @ ClientError::Url { .. }) => {
-                return Err(NotReady::Permanent(CommandError::new(
-                    Exit::Usage,
-                    format!("--api: {error}"),
-                )));
-            }
             Err(error) => errors.push(explain(&error).await),
         }
-    }
-
-    if errors.is_empty() {
-        return Err(NotReady::Permanent(CommandError::new(
-            Exit::Usage,
-            "--api: name at least one URL",
-        )));
     }
     Err(NotReady::Transient(errors.join("; ")))
 }
@@ -174,8 +161,8 @@ async fn check_at(
     Ok(())
 }
 
-/// Checks that every member serves `revision`. Each speaks for itself, because a leader of an
-/// earlier release can't tell a load.
+/// Checks that every member serves `revision`. Each speaks for itself, which also proves that its
+/// API answers.
 async fn check_nodes(client: &ApiClient, api: &str, revision: u64) -> Result<(), NotReady> {
     let members = cluster_at(client, api, "/v1/cluster").await?.members;
     let processes = diagnosis::processes(Details::at(client, api)).await;

@@ -1,7 +1,7 @@
 //! Sessions in the answers of the API, which lists gateways and servers together.
 
 use serde::Deserialize;
-use switchboard_wire::bodies::Gateway;
+use switchboard_wire::http::Gateway;
 
 /// Sessions in the answer to `GET /v1/gateways` or `GET /v1/stats`.
 #[derive(Debug, Deserialize)]

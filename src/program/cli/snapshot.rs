@@ -247,7 +247,7 @@ pub(super) fn show_new_cluster(
     } = new_cluster;
     let next = format!(
         "\nNever start a node of the old cluster again. With --nodes, start one node on this directory and all others \
-         on empty ones. The --data-dir of `serve` or `standalone` has this directory as its folder `{NODE_FOLDER}`. \
+         on empty ones. The --data-dir of `serve` has this directory as its folder `{NODE_FOLDER}`. \
          With numbered nodes, start the first node of the new cluster, N, as\n  switchboard directory --id N \
          --cluster {cluster} --data-dir {} --peers N=HOST:PORT …",
         data_dir.display()

@@ -8,8 +8,8 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use switchboard_api::diagnosis::{Diagnosis, NO_WRITES, ProcessList, with_hosts};
 use switchboard_api::nodes::X_NODE;
-use switchboard_runtime::net::http::ClientError;
-use switchboard_wire::bodies::{
+use switchboard_client::apis::NoAnswer;
+use switchboard_wire::http::{
     Cluster, ErrorBody, ErrorCode, Member, MessageStoreReport, ServerList, Stats,
 };
 
@@ -20,7 +20,6 @@ use super::member_details::{self, Versions};
 use super::phrases::counted;
 use super::print::{self, or_none};
 use super::readiness::{self, Readiness};
-use super::servers::report;
 use super::sessions::Sessions;
 use super::{
     ApiOptions, CommandError, Exit, OutputOptions, diagnosis, findings, members, store_state,
@@ -81,9 +80,10 @@ pub(super) async fn run(args: &StatusArgs) -> Result<(), CommandError> {
     }
 
     let details = Details::at(&client, &found.api);
+    let servers_path = format!("/v1/servers{CACHED_OF_ALL_APPS}");
     let (store, servers, diagnosis) = tokio::join!(
         store_state::ask(&client, &found.api),
-        report::read(details, CACHED_OF_ALL_APPS),
+        details.read::<ServerList>("servers", &servers_path),
         diagnosis::of_cluster(details),
     );
     let unlisted = ProcessList::default();
@@ -144,9 +144,6 @@ async fn first_report(
     let mut failures = Vec::new();
     for api in client.apis() {
         let read = match client.get_at(api, LINEARIZABLE_PATH, ANSWER_TIMEOUT).await {
-            Err(error @ ClientError::Url { .. }) => {
-                return Err(CommandError::new(Exit::Usage, format!("--api: {error}")));
-            }
             Err(error) => {
                 failures.push(explain(&error).await);
                 continue;
@@ -171,13 +168,6 @@ async fn first_report(
         }
     }
 
-    if failures.is_empty() {
-        return Err(CommandError::new(
-            Exit::Usage,
-            "--api: name at least one URL",
-        ));
-    }
-
     let message = format!(
         "no directory node answers ({}); start the cluster, or name one that runs with --api",
         failures.join("; ")
@@ -197,7 +187,7 @@ async fn fetch_report(
     api: &str,
     is_confirmed: bool,
 ) -> Result<GroupReport, CommandError> {
-    let unreachable = |error: ClientError| CommandError::new(Exit::NoQuorum, error.to_string());
+    let unreachable = |error: NoAnswer| CommandError::new(Exit::NoQuorum, error.to_string());
     let answer = client.get_at(api, "/v1/cluster", ANSWER_TIMEOUT).await;
     let answer = Answer::new(api, answer.map_err(unreachable)?);
     if let Some(why) = unavailable(&answer) {

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use axum::http::StatusCode;
 use bytesize::ByteSize;
 use serde_json::Value;
-use switchboard_wire::bodies::{ErrorBody, MessageStoreReport, StoreEngine, StoreState};
+use switchboard_wire::http::{ErrorBody, MessageStoreReport, StoreEngine, StoreState};
 
 use super::http::ApiClient;
 use super::{CommandError, print};
@@ -19,15 +18,11 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Asks one API. A failure is a state of the report, because the caller has more to show.
 pub(super) async fn ask(client: &ApiClient, api: &str) -> MessageStoreReport {
     let why = match client.get_at(api, PATH, ANSWER_TIMEOUT).await {
-        // Releases before 0.3.0 have no store.
-        Ok(answer) if answer.status == StatusCode::NOT_FOUND => {
-            return MessageStoreReport::default();
-        }
         Ok(answer) => {
             if answer.status.is_success()
                 && let Ok(report) = serde_json::from_slice(&answer.body)
             {
-                return with_state(report);
+                return report;
             }
             match serde_json::from_slice::<ErrorBody>(&answer.body) {
                 Ok(body) => body.error.message,
@@ -55,17 +50,6 @@ pub(super) async fn warn_if_full(client: &ApiClient, api: &str) {
             print::visible(&why)
         ));
     }
-}
-
-/// Gives the store of an answer of 0.3.0 a state.
-pub(super) fn with_state(mut report: MessageStoreReport) -> MessageStoreReport {
-    if report.place.engine.is_some() && report.state.is_none() {
-        report.state = Some(StoreState::Unknown);
-        report.message = Some(String::from(
-            "the process at --api runs a release that does not tell it; upgrade it",
-        ));
-    }
-    report
 }
 
 /// Adds the report to the body of another route.

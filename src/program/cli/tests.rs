@@ -10,7 +10,7 @@ use clap::Parser;
 use switchboard_push::storage::backup::BackupEncoder;
 use switchboard_runtime::net::Listener;
 use switchboard_runtime::net::http::{ServeLimits, serve};
-use switchboard_wire::bodies::Gateways;
+use switchboard_wire::http::Gateways;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -128,8 +128,8 @@ const PUSHED: &str = r#"{"id":"m-1","outcome":"partial","delivered":1,"failed":1
     {"connection":"c-1-2","gateway":"g","epoch":1,"status":"gone"}]}"#;
 const MISSED: &str =
     r#"{"id":"m-1","outcome":"failed","delivered":0,"failed":0,"revision":9,"results":[]}"#;
-const LEADERLESS: &str =
-    r#"{"cluster":"c","node":1,"leader":null,"term":3,"members":[],"applied":1,"committed":1}"#;
+const LEADERLESS: &str = r#"{"cluster":"c","node":1,"leader":null,"term":3,"members":[],"applied":1,"committed":1,
+    "cluster_id":null,"quorum":2,"changing":false,"loading":[]}"#;
 
 const KICKED: &str = r#"{"disconnected":2,"pending":["c-1-2"],"revision":9}"#;
 const NOT_KICKED: &str = r#"{"disconnected":0,"pending":[],"revision":9}"#;
@@ -385,6 +385,48 @@ async fn the_next_api_is_asked_when_one_can_not_be_reached() {
     assert_eq!(run(&nowhere().await, &["status"]).await, Exit::NoQuorum);
     assert_eq!(run(&nowhere().await, &["topics"]).await, Exit::Failed);
     assert_eq!(run("ftp://127.0.0.1:1", &["status"]).await, Exit::Usage);
+}
+
+#[tokio::test]
+async fn only_a_read_goes_on_after_a_lost_answer() {
+    let server = Server::answering(&[(200, TOPICS)]).await;
+    // The system accepts connections for this listener, and nobody answers them.
+    let frozen = Listener::bind("127.0.0.1:0").await.unwrap();
+    let apis = format!("http://{},{}", frozen.address(), server.url);
+
+    let change = ["bans", "add", "a", "--timeout", "1s"];
+    assert_eq!(run(&apis, &change).await, Exit::Timeout);
+    assert_eq!(server.seen(), [""; 0]);
+
+    assert_eq!(run(&apis, &["topics", "--timeout", "4s"]).await, Exit::Done);
+    assert_eq!(server.seen().len(), 1);
+}
+
+#[tokio::test]
+async fn a_url_that_is_no_api_is_refused_before_any_request() {
+    let server = Server::answering(&[(200, TOPICS)]).await;
+    let for_clients = server.url.replace("http://", "ws://me:hush@");
+
+    let refused = ApiClient::new(&ApiOptions::of(&for_clients)).unwrap_err();
+    assert!(
+        refused.message.contains("this URL is for clients") && !refused.message.contains("hush"),
+        "{refused}"
+    );
+
+    let apis = format!("{},{for_clients}", server.url);
+    assert_eq!(run(&apis, &["topics"]).await, Exit::Usage);
+    assert_eq!(server.seen(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_missing_diagnosis_changes_no_exit_code_and_causes_no_further_reads() {
+    let server = Server::answering(&[(200, OFFLINE), (404, MISSING)]).await;
+
+    assert_eq!(run(&server.url, &["whereis", "a"]).await, Exit::NotFound);
+    assert_eq!(
+        server.seen(),
+        ["GET /v1/users/a", "GET /v1/users/a/diagnosis"]
+    );
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use switchboard_gateway::tokens::{
 };
 use switchboard_runtime::clock;
 use switchboard_runtime::net::read_text;
-use switchboard_wire::bodies::InApp;
+use switchboard_wire::http::InApp;
 
 use super::print::{self, or_none};
 use super::{CommandError, Exit, OutputOptions};

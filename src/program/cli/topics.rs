@@ -1,7 +1,7 @@
 //! `switchboard topics`: topics with their subscribers.
 
 use clap::Args;
-use switchboard_wire::bodies::TopicList;
+use switchboard_wire::http::TopicList;
 
 use super::http::{ApiClient, query};
 use super::{ApiOptions, CommandError, print};

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
+use bytes::Bytes;
 use clap::Args;
 use serde::Deserialize;
-use switchboard_runtime::net::http::{ClientError, Response, ResponseStream, without_secrets};
+use switchboard_client::apis::{AnswerStream, NoAnswer, Response, WATCH_SILENCE_MAX};
+use switchboard_deadline::Backoff;
+use switchboard_runtime::net::http::without_secrets;
 use switchboard_runtime::random;
-use switchboard_wire::bodies::Stats;
+use switchboard_wire::http::Stats;
 use tokio::time::sleep;
 
 use super::answer::Answer;
@@ -23,9 +26,6 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Maximum wait for the present revision.
 const REVISION_WITHIN: Duration = Duration::from_secs(2);
-
-/// Maximum bytes read of an error.
-const ERROR_BYTES_MAX: usize = 64 << 10;
 
 /// Examples in the long help.
 const EXAMPLES: &str = r#"Examples:
@@ -86,7 +86,7 @@ pub(super) async fn run(args: &WatchArgs) -> Result<(), CommandError> {
     let mut from = args.from.clone();
     let offline_after = args.offline_after.map(|time| time.as_millis().to_string());
     let mut opened = false;
-    let mut wait = WAIT_MIN;
+    let mut backoff = Backoff::new(WAIT_MIN, WAIT_MAX);
 
     loop {
         let path = query(&[
@@ -109,7 +109,7 @@ pub(super) async fn run(args: &WatchArgs) -> Result<(), CommandError> {
                 ));
                 opened = true;
 
-                match follow(&mut stream, args.api.output, &mut from, &mut wait).await? {
+                match follow(&mut stream, args.api.output, &mut from, &mut backoff).await? {
                     None => String::from("the watch ended"),
                     Some(error) => explain(&error).await,
                 }
@@ -120,8 +120,7 @@ pub(super) async fn run(args: &WatchArgs) -> Result<(), CommandError> {
 
         let going_on = start_text(from.as_deref());
         print::note(&format!("switchboard: {why}; going on {going_on}"));
-        sleep(random::jittered(wait, 0.3)).await;
-        wait = (wait * 2).min(WAIT_MAX);
+        sleep(random::jittered(backoff.next_pause(), 0.3)).await;
     }
 }
 
@@ -156,18 +155,19 @@ enum OpenError {
     Permanent(CommandError),
 }
 
-async fn open(client: &ApiClient, path: &str) -> Result<(String, ResponseStream), OpenError> {
-    let (api, stream) = client.lines(path).await.map_err(OpenError::Transient)?;
-    if stream.status.is_success() {
-        return Ok((api.to_owned(), stream));
+async fn open(client: &ApiClient, path: &str) -> Result<(String, AnswerStream), OpenError> {
+    let (api, answer) = client.lines(path).await.map_err(OpenError::Transient)?;
+    let status = answer.status;
+    if status.is_success() {
+        return Ok((api.to_owned(), answer.into_stream(WATCH_SILENCE_MAX)));
     }
 
-    let response = Response {
-        status: stream.status,
-        headers: stream.headers.clone(),
-        body: stream.rest(ERROR_BYTES_MAX).await.unwrap_or_default(),
-    };
-    let status = response.status;
+    // The status decides about a retry, also if the body is lost.
+    let response = answer.read().await.unwrap_or_else(|_| Response {
+        status,
+        headers: HeaderMap::new(),
+        body: Bytes::new(),
+    });
     let failed = CommandError::of_answer("watch", &Answer::new(api, response));
 
     if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
@@ -179,11 +179,11 @@ async fn open(client: &ApiClient, path: &str) -> Result<(String, ResponseStream)
 
 /// Prints lines until the stream ends, and stores the mark of the last one in `from`.
 async fn follow(
-    stream: &mut ResponseStream,
+    stream: &mut AnswerStream,
     output: OutputOptions,
     from: &mut Option<String>,
-    wait: &mut Duration,
-) -> Result<Option<ClientError>, CommandError> {
+    backoff: &mut Backoff,
+) -> Result<Option<NoAnswer>, CommandError> {
     loop {
         let line = match stream.line().await {
             Ok(Some(line)) => line,
@@ -210,7 +210,7 @@ async fn follow(
             (None, Some(n)) => format!("{}.{n}", change.revision),
             (None, None) => change.revision.to_string(),
         });
-        *wait = WAIT_MIN;
+        backoff.reset();
     }
 }
 

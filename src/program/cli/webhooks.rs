@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use switchboard_runtime::secret_file::read_secret;
-use switchboard_wire::bodies::{DeadLetters, WebhookAnswer, WebhookBody, WebhookList};
+use switchboard_wire::http::{DeadLetters, WebhookAnswer, WebhookBody, WebhookList};
 
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::name_kind::NameKind;
@@ -191,7 +191,7 @@ async fn add(args: &WebhookArgs) -> Result<(), CommandError> {
             )
             .as_bytes(),
         )?;
-        if let Some(secret) = added.webhook.secret {
+        if let Some(secret) = added.secret {
             print::line(
                 format!("requests are signed with {secret}, which is not shown again").as_bytes(),
             )?;

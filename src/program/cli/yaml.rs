@@ -1,24 +1,15 @@
 //! YAML with the values of a JSON text, in the same order.
 //!
-//! Readers of YAML 1.1, such as PyYAML, and of YAML 1.2 disagree about `no`, `1e3` and others. So a
-//! text stands without quotes only if it looks like a name, and a number always has the form that
-//! both take for a number.
+//! The library quotes every text that readers of YAML 1.1 or 1.2 take for something else, such as
+//! `no` and `1e3`. The JSON is read one level at a time, because the metadata of a client may have
+//! values that `serde_json::Value` refuses.
 
 use std::fmt;
-use std::fmt::Write;
 
-use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
+use serde::ser::{Error, Serializer};
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-
-/// Words that a reader takes for something else than a text, in lower case.
-const RESERVED: [&str; 9] = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
-
-/// Maximum length of a key before a colon. A longer one needs a question mark.
-const KEY_CHARACTERS_MAX: usize = 1000;
-
-/// Spaces of each level.
-const INDENT: usize = 2;
 
 /// Maximum depth of objects and lists. Readers of YAML have such limits too, so a deeper part
 /// becomes a text with its JSON.
@@ -32,9 +23,59 @@ const SURROGATE: u8 = 0xed;
 /// # Errors
 /// When the text is not JSON.
 pub(super) fn of_json(json: &[u8]) -> Result<String, serde_json::Error> {
-    let mut yaml = String::new();
-    write(&mut yaml, serde_json::from_slice(json)?, 0)?;
+    let options = serde_saphyr::ser_options! {
+        compact_list_indent: false,
+        // Each text stays on one line, for tools such as `grep`.
+        prefer_block_scalars: false,
+    };
+    let root = Node {
+        json: serde_json::from_slice(json)?,
+        depth: 0,
+    };
+
+    let mut yaml =
+        serde_saphyr::to_string_with_options(&root, options).map_err(serde_json::Error::custom)?;
+    yaml.truncate(yaml.trim_end_matches('\n').len());
     Ok(yaml)
+}
+
+/// JSON value inside `depth` objects and lists.
+struct Node<'a> {
+    json: &'a RawValue,
+    depth: usize,
+}
+
+impl<'a> Node<'a> {
+    fn parse<T: Deserialize<'a>, E: Error>(&self) -> Result<T, E> {
+        serde_json::from_str(self.json.get()).map_err(E::custom)
+    }
+}
+
+impl Serialize for Node<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let text = self.json.get();
+        let depth = self.depth + 1;
+
+        match text.as_bytes().first() {
+            Some(b'{' | b'[') if depth > DEPTH_MAX => to.serialize_str(text),
+            Some(b'{') => {
+                let Fields(fields) = self.parse::<_, S::Error>()?;
+                let entry = |(Text(key), json)| (key, Node { json, depth });
+                to.collect_map(fields.into_iter().map(entry))
+            }
+            Some(b'[') => {
+                let items = self.parse::<Vec<&RawValue>, S::Error>()?;
+                to.collect_seq(items.into_iter().map(|json| Node { json, depth }))
+            }
+            Some(b'"') => to.serialize_str(&self.parse::<Text, S::Error>()?.0),
+            Some(b't' | b'f') => to.serialize_bool(text == "true"),
+            Some(b'n') => to.serialize_unit(),
+            _ => match text.parse::<i128>() {
+                Ok(whole) => to.serialize_i128(whole),
+                Err(_) => to.serialize_f64(text.parse::<f64>().map_err(S::Error::custom)?),
+            },
+        }
+    }
 }
 
 /// JSON string. Half of a surrogate pair, as a client leaves it when it cuts an emoji, is no
@@ -95,119 +136,6 @@ impl<'de> Deserialize<'de> for Fields<'de> {
     }
 }
 
-/// Writes a value. Its first line continues the present one, and the others begin with `indent`
-/// spaces.
-fn write(yaml: &mut String, value: &RawValue, indent: usize) -> Result<(), serde_json::Error> {
-    let json = value.get();
-    if is_block(value) && indent >= DEPTH_MAX * INDENT {
-        yaml.push_str(&text(json));
-    } else if json.starts_with('{') {
-        let Fields(fields) = serde_json::from_str(json)?;
-        for (at, (Text(key), value)) in fields.into_iter().enumerate() {
-            begin_line(yaml, at, indent);
-            let key = text(&key);
-            if key.chars().count() > KEY_CHARACTERS_MAX {
-                let _ = write!(yaml, "? {key}\n{:indent$}:", "");
-            } else {
-                let _ = write!(yaml, "{key}:");
-            }
-
-            let inner = indent + INDENT;
-            if is_block(value) {
-                let _ = write!(yaml, "\n{:inner$}", "");
-            } else {
-                yaml.push(' ');
-            }
-            write(yaml, value, inner)?;
-        }
-    } else if json.starts_with('[') {
-        let items: Vec<&RawValue> = serde_json::from_str(json)?;
-        for (at, item) in items.into_iter().enumerate() {
-            begin_line(yaml, at, indent);
-            yaml.push_str("- ");
-            write(yaml, item, indent + INDENT)?;
-        }
-    } else if json.starts_with('"') {
-        yaml.push_str(&text(&serde_json::from_str::<Text>(json)?.0));
-    } else {
-        yaml.push_str(&number(json));
-    }
-
-    if is_empty(value) {
-        yaml.push_str(if json.starts_with('{') { "{}" } else { "[]" });
-    }
-    Ok(())
-}
-
-/// Begins the line of an item. The first one continues the present line.
-fn begin_line(yaml: &mut String, at: usize, indent: usize) {
-    if at > 0 {
-        let _ = write!(yaml, "\n{:indent$}", "");
-    }
-}
-
-/// Whether the value is an object or a list with contents.
-fn is_block(value: &RawValue) -> bool {
-    value.get().starts_with(['{', '[']) && !is_empty(value)
-}
-
-/// Whether the value is an object or a list without contents.
-fn is_empty(value: &RawValue) -> bool {
-    let mut characters = value.get().chars();
-    matches!(characters.next(), Some('{' | '['))
-        && matches!(characters.find(|c| !c.is_whitespace()), Some('}' | ']'))
-}
-
-/// Number, `true`, `false` or `null`. YAML 1.1 needs a point in a number with an exponent, and a
-/// sign in the exponent.
-fn number(json: &str) -> String {
-    // `true` and `false` have an `e`, too.
-    if !json.ends_with(|c: char| c.is_ascii_digit()) {
-        return json.to_owned();
-    }
-    let Some((mantissa, exponent)) = json.split_once(['e', 'E']) else {
-        return json.to_owned();
-    };
-
-    let point = if mantissa.contains('.') { "" } else { ".0" };
-    let sign = if exponent.starts_with(['+', '-']) {
-        ""
-    } else {
-        "+"
-    };
-    format!("{mantissa}{point}e{sign}{exponent}")
-}
-
-/// Text, with quotes unless it looks like a name, a path or a URL.
-fn text(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-./@+:".contains(c);
-    let is_name = text.starts_with(|c: char| c.is_ascii_alphabetic())
-        && text.chars().all(is_plain)
-        && !text.ends_with(':')
-        && !RESERVED.contains(&text.to_ascii_lowercase().as_str());
-    if is_name {
-        return text.to_owned();
-    }
-
-    let json = serde_json::to_string(text).expect("a text has a JSON form");
-    let mut quoted = String::with_capacity(json.len());
-    for c in json.chars() {
-        match c {
-            // JSON allows these as they are, and YAML reads them as line ends or not at all.
-            '\u{7f}'..='\u{9f}'
-            | '\u{2028}'
-            | '\u{2029}'
-            | '\u{feff}'
-            | '\u{fffe}'
-            | '\u{ffff}' => {
-                let _ = write!(quoted, "\\u{:04x}", u32::from(c));
-            }
-            _ => quoted.push(c),
-        }
-    }
-    quoted
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -219,7 +147,7 @@ mod tests {
     #[test]
     fn objects_and_lists_keep_their_order() {
         let json = r#"{"b":[{"id":"gw-1","up":true},{"id":"gw 2","x":null}],"a":{"k":1,"m":{}},"l":[[1,2],[]]}"#;
-        let expected = "b:\n  - id: gw-1\n    up: true\n  - id: \"gw 2\"\n    x: null\na:\n  k: 1\n  m: {}\nl:\n  - - 1\n    - 2\n  - []";
+        let expected = "b:\n  - id: gw-1\n    up: true\n  - id: gw 2\n    x: null\na:\n  k: 1\n  m: {}\nl:\n  - - 1\n    - 2\n  - []";
         assert_eq!(yaml(json), expected);
         assert_eq!(
             (yaml("[ ]"), yaml("{ }"), yaml("\"\"")),
@@ -233,13 +161,17 @@ mod tests {
             (r#""no""#, r#""no""#),
             (r#""Off""#, r#""Off""#),
             (r#""1e3""#, r#""1e3""#),
+            (r#""1:30""#, r#""1:30""#),
+            (r#""2030-01-31""#, r#""2030-01-31""#),
+            (r#"{"no":1}"#, r#""no": 1"#),
             (r#""~""#, r#""~""#),
             (r#""a: b""#, r#""a: b""#),
             (r#""a\nb""#, r#""a\nb""#),
-            ("\"\u{85}\u{2028}\"", r#""\u0085\u2028""#),
+            ("\"\u{85}\u{2028}\"", r#""\N\L""#),
             (r#""ws://a:1/ws""#, "ws://a:1/ws"),
             (r#""end:""#, r#""end:""#),
-            ("1e3", "1.0e+3"),
+            ("1e3", "1000.0"),
+            ("1e300", "1.0e+300"),
             ("1.5E-7", "1.5e-7"),
             (
                 "123456789012345678901234567890",
@@ -257,16 +189,16 @@ mod tests {
     fn a_value_that_yaml_lacks_changes_no_other_one() {
         assert_eq!(
             yaml(r#"{"a\ude00":["b\ud83d","\ud83d\ud83d\ude00\n"]}"#),
-            "\"a�\":\n  - \"b�\"\n  - \"�😀\\n\""
+            "a�:\n  - b�\n  - \"�😀\\n\""
         );
-        assert_eq!(yaml(r#"{"a":1e999}"#), "a: 1.0e+999");
+        assert_eq!(yaml(r#"{"a":1e999}"#), "a: .inf");
         let deep = "[".repeat(DEPTH_MAX + 2) + &"]".repeat(DEPTH_MAX + 2);
         assert_eq!(yaml(&deep), "- ".repeat(DEPTH_MAX) + "\"[[]]\"");
     }
 
     #[test]
     fn a_long_key_has_a_question_mark() {
-        let key = "k".repeat(KEY_CHARACTERS_MAX + 1);
+        let key = "k".repeat(1025);
         assert_eq!(
             yaml(&format!("{{\"a\":{{\"{key}\":1}}}}")),
             format!("a:\n  ? {key}\n  : 1")

@@ -9,7 +9,7 @@ use super::{GLOBAL, TERM_WIDTH_MAX};
 
 /// Headings with their commands.
 const GROUPS: [(&str, &str); 7] = [
-    ("Run", "dev serve standalone directory gateway bridge"),
+    ("Run", "dev serve directory gateway bridge"),
     ("Set up", "init config cert profiles completion man"),
     (
         "Look",

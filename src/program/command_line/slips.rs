@@ -53,7 +53,7 @@ const PHRASES: &[(&str, &str)] = &[
     ("ping", "health"),
     ("login", "profiles save"),
     ("start", "dev"),
-    ("standalone --nodes", "serve --nodes"),
+    ("standalone", "serve"),
     ("run", "dev"),
     ("up", "dev"),
     ("gateway", "gateways"),
@@ -96,7 +96,6 @@ const PHRASES: &[(&str, &str)] = &[
     ("token --user", "token mint --user"),
     ("keys create NAME NAME", "keys create NAME --role NAME"),
     ("init NAME", "init --dir NAME"),
-    ("standalone NAME", "standalone --data-dir NAME"),
     ("serve NAME", "serve --data-dir NAME"),
 ];
 

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use switchboard_client::lease;
 use switchboard_gateway::{GoimSettings, Policy, Settings};
 use switchboard_node as node;
+use switchboard_peer::lease;
 
 use super::ConfigError;
 use super::limits::{ClientLimitArgs, ServiceLimitArgs};

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use switchboard_client::lease;
 use switchboard_directory::{ApiKey, KeyHash, Role};
 use switchboard_node::{LogEngine, Settings};
+use switchboard_peer::lease;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::tls::PeerName;
 use switchboard_runtime::secret_file::read_secret;

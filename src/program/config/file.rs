@@ -95,9 +95,6 @@ pub(super) fn apply_text(
             Value::Table(settings) if ROLES.contains(&name.as_str()) => {
                 let defaults = defaults(&command, &[name], settings).map_err(wrong)?;
                 command = command.mut_subcommand(name, |verb| with_defaults(verb, &defaults));
-                if name == STANDALONE && !file.contains_key(SERVE) {
-                    command = command.mut_subcommand(SERVE, |verb| with_defaults(verb, &defaults));
-                }
                 set.insert(
                     name.clone(),
                     defaults.into_iter().map(|default| default.flag).collect(),
@@ -156,20 +153,7 @@ fn syntax_error(path: &Path, text: &str, error: toml::de::Error) -> FileError {
 }
 
 /// Verbs that run a process of the cluster.
-pub const ROLES: [&str; 5] = [SERVE, "directory", "gateway", STANDALONE, "dev"];
-
-const SERVE: &str = "serve";
-const STANDALONE: &str = "standalone";
-
-/// Table that has the settings of a verb. Without a table of its own, `serve` reads that of
-/// `standalone`.
-pub fn table_of<'a>(verb: &'a str, of_file: &FileFlags) -> &'a str {
-    if verb == SERVE && !of_file.contains_key(SERVE) {
-        STANDALONE
-    } else {
-        verb
-    }
-}
+pub const ROLES: [&str; 4] = ["serve", "directory", "gateway", "dev"];
 
 /// Table for all verbs that are clients of a running cluster.
 const CLIENT: &str = "client";

@@ -8,7 +8,6 @@
 
 mod addresses;
 mod apps;
-mod arguments;
 mod backups;
 pub(crate) mod blanks;
 mod dev;
@@ -37,18 +36,15 @@ mod raw;
 mod resume;
 mod security;
 mod serve;
-mod standalone;
 mod tokens;
 pub(crate) mod units;
 mod upstream;
 
-pub use arguments::clean_arguments;
-pub(crate) use arguments::is_flag_after;
 pub use backups::BackupArgs;
 pub use dev::{DevArgs, Ports};
 pub use directory::DirectoryArgs;
 pub use environment::{Environment, Variable, Variables, apply_environment};
-pub use file::{FileError, FileFlags, ROLES, apply_file, file_of, table_of};
+pub use file::{FileError, FileFlags, ROLES, apply_file, file_of};
 pub use gateway::GatewayArgs;
 pub use goim::GoimArgs;
 pub use goim_nodes::GoimNodesArgs;
@@ -61,16 +57,16 @@ pub use origins::CorsArgs;
 pub use own_apis::own_apis;
 pub use pings::PingArgs;
 pub use policy::PolicyArgs;
+pub use raw::with_clean_flags;
 pub use resume::ResumeArgs;
 pub use security::{OpenRoutes, Security, SecurityArgs};
-pub use serve::ServeArgs;
-pub use standalone::{CredentialFiles, StandaloneArgs};
+pub use serve::{CredentialFiles, ServeArgs};
 pub use tokens::TokenArgs;
 pub use upstream::UpstreamArgs;
 
 use std::time::Duration;
 
-use switchboard_client::lease;
+use switchboard_peer::lease;
 use switchboard_runtime::file_changes::UnusableFile;
 use switchboard_runtime::net;
 

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::environment::Variables;
-use super::file::{FileFlags, table_of};
+use super::file::FileFlags;
 use super::raw::NUMBER;
 
 /// Names by which the settings of one command line were given.
@@ -32,13 +32,12 @@ impl SettingNames {
 
         let mut names = Self::default();
         for verb in ["", verb] {
-            let table = table_of(verb, of_file);
-            for flag in of_file.get(table).into_iter().flatten() {
+            for flag in of_file.get(verb).into_iter().flatten() {
                 let key = flag.replace('-', "_");
-                let name = if table.is_empty() {
+                let name = if verb.is_empty() {
                     key
                 } else {
-                    format!("[{table}] {key}")
+                    format!("[{verb}] {key}")
                 };
                 names.given.insert(flag.clone(), name);
             }

@@ -10,7 +10,7 @@ use super::blanks::plain_between_tokens;
 use super::environment::Environment;
 use super::file::ROLES;
 use super::raw::unquoted;
-use super::standalone::LISTEN_API as STANDALONE_API;
+use super::serve::LISTEN_API;
 
 /// Values of `--listen-api` that processes with this environment and this file have. The file was
 /// checked when the command line was parsed.
@@ -37,13 +37,13 @@ fn apis(variable: &str, file: &Table) -> Vec<String> {
             .or(table.get("listen-api"))
             .and_then(|address| address.as_str());
         let address = address.map(unquoted).filter(|address| !address.is_empty());
-        let default = matches!(*role, "serve" | "standalone").then_some(STANDALONE_API);
+        let default = (*role == "serve").then_some(LISTEN_API);
         address.or(default).map(str::to_owned)
     };
 
     let found: Vec<String> = ROLES.iter().filter_map(of_role).collect();
     if found.is_empty() {
-        vec![STANDALONE_API.to_owned()]
+        vec![LISTEN_API.to_owned()]
     } else {
         found
     }

@@ -2,11 +2,14 @@
 //! blanks and line ends around them, or a superfluous comma.
 
 use std::any::TypeId;
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
-use clap::Arg;
+use clap::builder::ValueParser;
+use clap::parser::ValueSource;
+use clap::{Arg, Command};
 
-use super::blanks;
+use super::{ConfigError, ROLES, blanks};
 
 /// Quotation marks that a compose file, or the arguments of a container, leave around a value.
 const QUOTES: [char; 2] = ['"', '\''];
@@ -34,6 +37,85 @@ pub(super) fn switch(text: &str) -> Result<bool, String> {
             "a switch is 1, true, yes or on, or 0, false, no or off",
         )),
     }
+}
+
+/// Command line of a role whose values are cleaned like those of variables: in the arguments of a
+/// container, `--id="gw-1"` keeps its quotation marks. Other verbs keep their values, because a
+/// message may begin with a quotation mark.
+///
+/// clap has no step between finding a value and parsing it, so it first reads the values as texts.
+///
+/// # Errors
+/// When a value is empty, as after a shell has expanded an unset variable.
+pub fn with_clean_flags(
+    command: &Command,
+    arguments: Vec<OsString>,
+) -> Result<Vec<OsString>, ConfigError> {
+    // A copy of all verbs would cost each process half a megabyte, which the allocator keeps.
+    let named_roles = ROLES
+        .iter()
+        .filter(|role| arguments.iter().any(|word| word == **role))
+        .filter_map(|role| command.find_subcommand(role));
+    let of_texts = Command::default()
+        .args(command.get_arguments())
+        .subcommands(named_roles.map(|role| role.clone().mut_args(as_text)));
+
+    // This is another verb, or a mistake that the caller meets, too, and reports.
+    let Ok(matches) = of_texts.try_get_matches_from(&arguments) else {
+        return Ok(arguments);
+    };
+    let Some((name, given)) = matches.subcommand() else {
+        return Ok(arguments);
+    };
+
+    let role = command.find_subcommand(name).expect("clap has found it");
+    let is_given =
+        |arg: &&Arg| given.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine);
+
+    let mut line = vec![arguments[0].clone(), name.into()];
+    let flags = command.get_arguments().chain(role.get_arguments());
+    for arg in flags.filter(is_given) {
+        for value in given.get_raw(arg.get_id().as_str()).into_iter().flatten() {
+            line.push(clean_flag(arg, value)?);
+        }
+    }
+    Ok(line)
+}
+
+/// Makes a flag optional, and lets it take any text as one value.
+fn as_text(arg: Arg) -> Arg {
+    if is_switch(&arg) || !arg.get_action().takes_values() {
+        return arg;
+    }
+
+    arg.required(false)
+        .value_delimiter(None)
+        .value_parser(ValueParser::os_string())
+}
+
+/// Flag and its cleaned value as one word, in which the value may begin with a dash.
+fn clean_flag(arg: &Arg, value: &OsStr) -> Result<OsString, ConfigError> {
+    let flag = format!("--{}", arg.get_long().expect("a role has only long flags"));
+    if !arg.get_action().takes_values() {
+        return Ok(flag.into());
+    }
+
+    let value = match value.to_str() {
+        Some(text) if !is_switch(arg) && !arg.is_global_set() => OsString::from(cleaned(arg, text)),
+        _ => value.to_owned(),
+    };
+    if value.is_empty() {
+        let wanted = match arg.get_value_names() {
+            Some([name, ..]) => format!("{flag} {name}"),
+            _ => String::from("a value"),
+        };
+        let why = format!("{flag} is empty; give {wanted}, or leave it out");
+        return Err(ConfigError(why));
+    }
+
+    let mut word = OsString::from(flag + "=");
+    word.push(value);
+    Ok(word)
 }
 
 /// Intended value of `text`, possibly empty. Secrets stay unchanged.

@@ -1,52 +1,75 @@
-//! Flags of `serve`: those of `standalone`, and those that make the process one host of a cluster.
+//! Settings of `serve`, a process with both roles, alone or as one host of a cluster. It has the
+//! flags of a gateway and of a directory node. A flag that both roles have applies to both.
+
+mod flags;
+
+use std::ffi::OsString;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 
 use clap::builder::Resettable;
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use switchboard_gateway as gateway;
+use switchboard_node as node;
+use switchboard_runtime::net::{check_reachable, split_address};
+use switchboard_runtime::secrets::random_text;
 
-use super::StandaloneArgs;
-use super::standalone::{OF_HOSTS, flags_of_roles};
+use super::blanks::is_blank;
+use super::host::{GivenAddresses, Host};
+use super::raw::is_switch;
+use super::{ConfigError, DirectoryArgs, GatewayArgs, addresses, in_any_case, node_list};
+use crate::installation::{
+    CLUSTER_SECRET, FIRST_KEY, NODE_FOLDER, TOKEN_SECRET, is_data_dir, is_restored, serve_node_dir,
+};
 
-const ABOUT: &str =
-    "Run a directory node and a gateway in one process, alone or as one host of a cluster";
+/// Name of a gateway without peers. The name of the host would change with each container.
+const GATEWAY_ID: &str = "standalone";
 
-/// Examples in the help.
-const EXAMPLES: &str = r"Examples:
-  switchboard serve --data-dir data    # one machine; creates the secrets
-  switchboard serve --nodes a,b,c --data-dir data --first-key-file first.key \
-    --listen-clients 0.0.0.0:8000 --listen-api 0.0.0.0:8100 \
-    --cluster-secret-file cluster.secret --client-token-hmac-secret-file token.secret";
+/// Default address of the API.
+pub(super) const LISTEN_API: &str = "127.0.0.1:8100";
 
-/// Flags of the short help, in its order and with its texts.
-const BRIEF: [(&str, &str); 7] = [
-    ("data_dir", "Directory for the state"),
-    ("nodes", "All hosts of the cluster, such as a,b,c"),
-    ("listen_clients", "For clients"),
-    ("listen_api", "For services"),
-    ("cluster_secret_file", "Secret of all processes"),
-    ("first_key_file", "First key for services"),
-    ("client_token_hmac_secret_file", "Secret of client tokens"),
+/// Settings of the roles that make no sense for a process without peers, or that it chooses itself.
+const OMITTED: [&str; 15] = [
+    "id",
+    "directory",
+    "peers",
+    "join",
+    "nodes",
+    "autopilot",
+    "listen_peer",
+    "advertise_peer",
+    "heartbeat",
+    "election",
+    "log_engine",
+    "peer_ca_file",
+    "peer_cert_file",
+    "peer_key_file",
+    "insecure",
 ];
+
+/// Those of them that `serve` has, for a process with peers.
+const OF_HOSTS: [&str; 8] = [
+    "nodes",
+    "id",
+    "listen_peer",
+    "advertise_peer",
+    "heartbeat",
+    "election",
+    "log_engine",
+    "insecure",
+];
+
+/// Those of `serve` that reach the roles as they are. The others decide the addresses.
+const PASSED_ON: [&str; 4] = ["heartbeat", "election", "log_engine", "insecure"];
 
 /// Values of the flags of `serve`.
 #[derive(Debug, Clone)]
-pub struct ServeArgs(StandaloneArgs);
-
-impl ServeArgs {
-    /// Values of the flags, as the code of `standalone` takes them.
-    pub fn standalone(&self) -> &StandaloneArgs {
-        &self.0
-    }
-}
+pub struct ServeArgs(ArgMatches);
 
 impl Args for ServeArgs {
     fn augment_args(command: Command) -> Command {
-        let mut flags = flags_of_roles(&OF_HOSTS);
-        flags.sort_by_key(|arg| brief(arg).map_or(BRIEF.len(), |(at, _)| at));
-
-        command
-            .about(ABOUT)
-            .after_long_help(EXAMPLES)
-            .args(flags.into_iter().map(adapted).map(laid_out))
+        flags::add_to(command)
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -56,61 +79,484 @@ impl Args for ServeArgs {
 
 impl FromArgMatches for ServeArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        StandaloneArgs::from_arg_matches(matches).map(Self)
+        Ok(Self(matches.clone()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        self.0.update_from_arg_matches(matches)
+        self.0 = matches.clone();
+        Ok(())
     }
 }
 
-/// Position and text of a flag in the short help.
-fn brief(arg: &Arg) -> Option<(usize, &'static str)> {
-    let at = BRIEF.iter().position(|(id, _)| arg.get_id() == id)?;
-    Some((at, BRIEF[at].1))
+fn command_of<A: Args>() -> Command {
+    A::augment_args(Command::new("serve"))
 }
 
-/// Flag of a role, with the help that it has here.
-fn adapted(arg: Arg) -> Arg {
-    let optional = |arg: Arg, text: &'static str| arg.help(text).required(false);
+/// Files with the credentials of an installation, as far as it has any.
+#[derive(Debug, Default)]
+pub struct CredentialFiles {
+    /// File with the first key for the API.
+    pub first_key: Option<PathBuf>,
+    /// File with the secret of tokens.
+    pub token_secret: Option<PathBuf>,
+}
 
-    match arg.get_id().as_str() {
-        "data_dir" => arg.help(
-            "Directory for the state. Without --nodes, the first start creates the secrets there",
-        ),
-        "nodes" => optional(
-            arg.value_name("HOST[:PORT],…"),
-            "All hosts of the cluster, the same list on each of them. The process finds itself by its host \
-             name or an address of its machine. The port is 7200 by default; the process also listens 1000 \
-             above it for other processes, and 100 below it for operators",
-        ),
-        "id" => optional(arg, "Name of the gateway, instead of its host in --nodes"),
-        "listen_peer" => optional(
-            arg,
-            "Address for other processes, instead of the one that follows from --nodes",
-        ),
-        "advertise_peer" => optional(
-            arg.value_name("HOST[:PORT]"),
-            "Entry of this process in --nodes, if the process can't tell it",
-        ),
-        _ => arg,
+/// Arguments of the two roles.
+struct Roles {
+    node: DirectoryArgs,
+    gateway: GatewayArgs,
+}
+
+impl Roles {
+    async fn settings(self) -> Result<(node::Settings, gateway::Settings), ConfigError> {
+        let gateway = self.gateway.settings().await?;
+        Ok((self.node.settings().await?, gateway))
     }
 }
 
-/// Leaves a flag to the long help, or gives it one line in the short one.
-fn laid_out(arg: Arg) -> Arg {
-    let Some((_, short)) = brief(&arg) else {
-        return arg.hide_short_help(true);
+/// Way in which other processes reach the roles.
+enum Addressing {
+    /// Nobody does. The node has this peer address, for the gateway.
+    Alone(SocketAddr),
+    /// As a host in `--nodes`.
+    Listed(Host),
+}
+
+impl ServeArgs {
+    /// Whether `--nodes` makes the process one host of a cluster.
+    pub fn has_peers(&self) -> bool {
+        !self.nodes().is_empty()
+    }
+
+    fn nodes(&self) -> Vec<String> {
+        let nodes = self.0.get_many::<String>("nodes").into_iter().flatten();
+        nodes
+            .filter(|node| !node.chars().all(is_blank))
+            .cloned()
+            .collect()
+    }
+
+    fn text(&self, id: &str) -> Option<String> {
+        self.0.get_one::<String>(id).cloned()
+    }
+
+    /// Refuses a flag that has no effect without `--nodes`. Variables and files also serve other
+    /// verbs, so their values are ignored instead.
+    fn check_alone(&self) -> Result<(), ConfigError> {
+        let is_flag = |id: &&str| self.0.value_source(id) == Some(ValueSource::CommandLine);
+
+        match OF_HOSTS.into_iter().find(is_flag) {
+            None => Ok(()),
+            Some(id) => Err(ConfigError(format!(
+                "--{} needs the hosts of a cluster, as in --nodes a,b,c",
+                id.replace('_', "-")
+            ))),
+        }
+    }
+
+    /// Finds this process in `--nodes`, if it has peers.
+    async fn place(&self) -> Result<Addressing, ConfigError> {
+        if !self.has_peers() {
+            return Ok(self.nowhere());
+        }
+
+        let given = GivenAddresses {
+            nodes: self.nodes(),
+            listen_peer: self.text("listen_peer"),
+            advertise_peer: self.text("advertise_peer"),
+            listen_api: self.text("listen_api").unwrap_or_default(),
+            listen_clients: self.text("listen_clients").unwrap_or_default(),
+        };
+        let host = Host::find(&given, &node_list::host_name()).await?;
+        for doubt in host.doubts() {
+            tracing::warn!("{doubt}");
+        }
+        Ok(Addressing::Listed(host))
+    }
+
+    /// Value of `--data-dir`.
+    pub fn data_dir(&self) -> PathBuf {
+        self.0
+            .get_one::<PathBuf>("data_dir")
+            .expect("the flag is required")
+            .clone()
+    }
+
+    /// Loopback address for the listeners that only this process uses: that of the API, if that is
+    /// one.
+    pub fn inner_ip(&self) -> IpAddr {
+        let api = self
+            .0
+            .get_one::<String>("listen_api")
+            .and_then(|api| api.parse::<SocketAddr>().ok());
+        api.map(|api| api.ip())
+            .filter(IpAddr::is_loopback)
+            .unwrap_or(Ipv4Addr::LOCALHOST.into())
+    }
+
+    /// Advice for settings that are valid, but probably not intended.
+    pub fn advice(&self) -> Option<String> {
+        self.as_given(&self.nowhere()).ok()?.gateway.tokens.advice()
+    }
+
+    /// Files with the first key and with the secret of tokens, if there are any.
+    pub fn key_and_token_files(&self) -> CredentialFiles {
+        let Ok(Roles { node, gateway }) = self.roles(&self.nowhere()) else {
+            return CredentialFiles::default();
+        };
+
+        let token_secrets = gateway.tokens.client_token_hmac_secret_file;
+        CredentialFiles {
+            first_key: node.first_key_file,
+            token_secret: token_secrets.into_iter().next(),
+        }
+    }
+
+    /// Secrets that a start has to create in the data directory.
+    ///
+    /// # Errors
+    /// When the state exists and its cluster secret does not, or a host with peers lacks a secret.
+    pub fn missing_secrets(&self) -> Result<Vec<&'static str>, ConfigError> {
+        let dir = self.data_dir();
+        let refused = |why: String| ConfigError(format!("--data-dir {}: {why}", dir.display()));
+        if is_data_dir(&dir) {
+            return Err(refused(format!(
+                "this is the data of a directory node; give another directory. To continue this state, give one \
+                 that has it as its folder `{NODE_FOLDER}`"
+            )));
+        }
+        if !self.has_peers() {
+            self.check_alone()?;
+        }
+
+        let has_state = serve_node_dir(&dir)
+            .read_dir()
+            .is_ok_and(|mut entries| entries.next().is_some());
+        if is_restored(&dir) && !has_state {
+            return Err(refused(format!(
+                "it has a restored state, which belongs into its folder `{NODE_FOLDER}`; move the file `seed` \
+                 there, or delete it to begin an empty cluster"
+            )));
+        }
+
+        let mut missing = Vec::new();
+        for name in own_secrets(&self.as_given(&self.nowhere())?, &dir) {
+            let exists = dir.join(name).try_exists();
+            if exists.map_err(|error| refused(error.to_string()))? {
+                continue;
+            }
+
+            match name {
+                // The operator has deleted the file, and a new key would replace the first one.
+                FIRST_KEY if has_state => {}
+                CLUSTER_SECRET if has_state && !self.has_peers() => {
+                    return Err(refused(format!(
+                        "it has a state, but no {CLUSTER_SECRET}; put that file back. Otherwise `switchboard init` \
+                         with this directory creates one, and the secrets of webhooks and apps are lost"
+                    )));
+                }
+                _ => missing.push(name),
+            }
+        }
+
+        if self.has_peers() && !missing.is_empty() {
+            return Err(lacks_secrets(&missing, &dir));
+        }
+        Ok(missing)
+    }
+
+    /// Checks the settings of a process without peers, whose node listens at `peer`. The secrets
+    /// have to exist.
+    ///
+    /// # Errors
+    /// The first invalid setting, with the reason.
+    pub async fn settings(
+        &self,
+        peer: SocketAddr,
+    ) -> Result<(node::Settings, gateway::Settings), ConfigError> {
+        self.roles(&Addressing::Alone(peer))?.settings().await
+    }
+
+    /// Checks the settings without a start, and returns them. Secrets that the start would create
+    /// may be missing. A process with peers creates none, so these are the settings of its start.
+    ///
+    /// # Errors
+    /// The first invalid setting, with the reason.
+    pub async fn check(&self) -> Result<(node::Settings, gateway::Settings), ConfigError> {
+        let missing = self.missing_secrets()?;
+        let mut roles = self.roles(&self.place().await?)?;
+
+        // A check creates no files, so it does without the secrets that a start would create.
+        let Roles { node, gateway } = &mut roles;
+        if missing.contains(&CLUSTER_SECRET) {
+            node.security.cluster_secret_file.clear();
+            gateway.security.cluster_secret_file.clear();
+            // Without a secret, the gateway would refuse an API that other machines can reach.
+            gateway.insecure = true;
+        }
+        if missing.contains(&TOKEN_SECRET) {
+            gateway.tokens.client_token_hmac_secret_file.clear();
+            // Any key will do: without one, the other settings of tokens would be refused.
+            gateway.tokens.client_token_hmac_secret_key = random_text().parse().ok();
+        }
+
+        roles.settings().await
+    }
+
+    /// Place for questions that no address affects.
+    fn nowhere(&self) -> Addressing {
+        Addressing::Alone(self.placeholder_peer())
+    }
+
+    /// Peer address for checks, which bind nothing.
+    fn placeholder_peer(&self) -> SocketAddr {
+        SocketAddr::new(self.inner_ip(), 1)
+    }
+
+    /// Arguments of the roles, with the files in the data directory.
+    fn roles(&self, place: &Addressing) -> Result<Roles, ConfigError> {
+        let dir = self.data_dir();
+        let mut roles = self.as_given(place)?;
+        for name in own_secrets(&roles, &dir) {
+            let Roles { node, gateway } = &mut roles;
+            let file = dir.join(name);
+            match name {
+                // The operator may have deleted this file after the first start.
+                FIRST_KEY => node.first_key_file = file.exists().then_some(file),
+                TOKEN_SECRET => gateway.tokens.client_token_hmac_secret_file.push(file),
+                _ => {
+                    node.security.cluster_secret_file.push(file.clone());
+                    gateway.security.cluster_secret_file.push(file);
+                }
+            }
+        }
+
+        let Roles { node, gateway } = &mut roles;
+        node.data_dir = serve_node_dir(&dir);
+        let host = match place {
+            Addressing::Listed(host) => host.announced(),
+            Addressing::Alone(_) => {
+                // Services use the API of the gateway, which relays requests for the node.
+                node.advertise_api = None;
+                node.security.tls_cert_file.clear();
+                node.security.tls_key_file.clear();
+                "127.0.0.1"
+            }
+        };
+
+        addresses::normalise_gateway(gateway)?;
+        if gateway.advertise_api.is_none()
+            && let Ok((_, port @ 1..)) = split_address(&gateway.listen_api)
+            && check_reachable(&gateway.listen_api).is_err()
+        {
+            gateway.advertise_api = Some(format!("{host}:{port}"));
+        }
+        Ok(roles)
+    }
+
+    /// Arguments of the roles, with the values of the flags and the addresses between the roles.
+    fn as_given(&self, place: &Addressing) -> Result<Roles, ConfigError> {
+        let (of_node, of_gateway) = match place {
+            Addressing::Listed(host) => {
+                let id = self.text("id");
+                (host.node_flags(), host.gateway_flags(id.as_deref()))
+            }
+            Addressing::Alone(peer) => {
+                let any = SocketAddr::new(peer.ip(), 0);
+                let of_node = vec![
+                    format!("--nodes={peer}"),
+                    format!("--listen-peer={peer}"),
+                    format!("--listen-api={any}"),
+                ];
+                let of_gateway = vec![
+                    format!("--id={GATEWAY_ID}"),
+                    format!("--directory={peer}"),
+                    format!("--listen-peer={any}"),
+                ];
+                (of_node, of_gateway)
+            }
+        };
+
+        Ok(Roles {
+            node: self.role(&of_node)?,
+            gateway: self.role(&of_gateway)?,
+        })
+    }
+
+    /// Parses `flags` for a role. The values of `serve` are the defaults of all others.
+    fn role<A: Args + FromArgMatches>(&self, flags: &[String]) -> Result<A, ConfigError> {
+        let command = command_of::<A>().no_binary_name(true).mut_args(|arg| {
+            let values = self.values_of(&arg);
+            // The values include the environment already. A variable would override them here.
+            let arg = arg.env(Resettable::Reset);
+            if values.is_empty() {
+                arg
+            } else {
+                arg.default_values(values).required(false)
+            }
+        });
+
+        let parsed = in_any_case(command)
+            .try_get_matches_from(flags)
+            .and_then(|matches| A::from_arg_matches(&matches));
+        parsed.map_err(|error| ConfigError(error.to_string()))
+    }
+
+    fn values_of(&self, arg: &Arg) -> Vec<OsString> {
+        let id = arg.get_id().as_str();
+        let is_passed_on = PASSED_ON.contains(&id) && self.has_peers();
+        if OMITTED.contains(&id) && !is_passed_on {
+            Vec::new()
+        } else if is_switch(arg) {
+            vec![self.0.get_flag(id).to_string().into()]
+        } else {
+            self.0
+                .get_raw(id)
+                .into_iter()
+                .flatten()
+                .map(OsString::from)
+                .collect()
+        }
+    }
+}
+
+/// Secrets in the data directory `dir`: those that no setting replaces. With `--insecure`, only
+/// those that exist.
+fn own_secrets(roles: &Roles, dir: &Path) -> Vec<&'static str> {
+    let Roles { node, gateway } = roles;
+    let has_client_access = gateway.tokens.has_keys()
+        || gateway.upstream.connect_url.is_some()
+        || gateway.pusher_only
+        || gateway.anonymous_clients;
+
+    let mut names = Vec::new();
+    if node.security.cluster_secret_file.is_empty() {
+        names.push(CLUSTER_SECRET);
+    }
+    if node.first_key_file.is_none() {
+        names.push(FIRST_KEY);
+    }
+    // Clients need tokens, unless the operator has chosen how they are admitted.
+    if !has_client_access {
+        names.push(TOKEN_SECRET);
+    }
+
+    names.retain(|name| !gateway.insecure || dir.join(name).exists());
+    names
+}
+
+/// Error of a host of a cluster without these secrets. New ones would not be those of the others.
+fn lacks_secrets(names: &[&str], dir: &Path) -> ConfigError {
+    let flag_of = |name: &&str| match *name {
+        CLUSTER_SECRET => "--cluster-secret-file",
+        FIRST_KEY => "--first-key-file",
+        _ => "--client-token-hmac-secret-file",
     };
+    let flags: Vec<&str> = names.iter().map(flag_of).collect();
 
-    // clap shows a variable in both forms of the help, or in none.
-    let text = arg.get_long_help().or(arg.get_help());
-    let text = text.map(ToString::to_string).unwrap_or_default();
-    let variable = arg.get_env().unwrap_or_default().display();
-    let long = format!("{text}\n\n[env: {variable}=]");
+    ConfigError(format!(
+        "all hosts in --nodes need the same secrets, and this one lacks {}. Give {}, or put the files into {}. For \
+         a new cluster, `switchboard init --dir DIR` creates them once",
+        names.join(", "),
+        flags.join(", "),
+        dir.display()
+    ))
+}
 
-    arg.help(short)
-        .long_help(long)
-        .hide_env(true)
-        .help_heading(Resettable::Reset)
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use switchboard_api::KeyPolicy;
+
+    use super::*;
+    use crate::installation::{keep_or_write, new_secret};
+
+    fn args(dir: &Path, flags: &str) -> ServeArgs {
+        let words = ["serve", "--data-dir", dir.to_str().unwrap()]
+            .into_iter()
+            .chain(flags.split_whitespace());
+        ServeArgs(
+            command_of::<ServeArgs>()
+                .try_get_matches_from(words)
+                .unwrap(),
+        )
+    }
+
+    #[tokio::test]
+    async fn each_flag_reaches_its_roles_and_wildcards_need_nothing_else() {
+        let scratch = tempfile::tempdir().unwrap();
+        let dir = scratch.path().join("a, b");
+        let flags = "--listen-api 0.0.0.0:8100 --listen-clients [::]:8000 --cluster c --lease 9s --audit-keep 48h \
+                     --push-items-max 7 --client-token-audience a,b --proxy-protocol --trusted-proxies 10.0.0.0/8";
+        let args = args(&dir, flags);
+        args.check().await.unwrap();
+        assert!(!dir.exists(), "a check creates nothing");
+        assert!(
+            args.settings(args.placeholder_peer())
+                .await
+                .unwrap_err()
+                .0
+                .contains(CLUSTER_SECRET)
+        );
+        for name in args.missing_secrets().unwrap() {
+            keep_or_write(&dir.join(name), &new_secret()).unwrap();
+        }
+        let (node, gateway) = args.settings(args.placeholder_peer()).await.unwrap();
+        assert_eq!(
+            (&*node.cluster, &*gateway.cluster, gateway.lease),
+            ("c", "c", Duration::from_secs(9))
+        );
+        assert_eq!(
+            (node.api.push_items_max, gateway.api.push_items_max),
+            (7, 7)
+        );
+        assert_eq!(
+            (node.audit_keep, &*node.listen_api),
+            (Duration::from_secs(48 * 3600), "127.0.0.1:0")
+        );
+        assert_eq!(
+            (node.api.access.keys, gateway.api.access.keys),
+            (KeyPolicy::Required, KeyPolicy::Required)
+        );
+        assert!(node.first_key.is_some() && gateway.proxies.proxy_protocol);
+        assert_eq!(gateway.tokens.unwrap().audience, ["a", "b"]);
+    }
+
+    #[test]
+    fn secrets_are_created_unless_a_setting_replaces_them_or_a_state_had_others() {
+        let scratch = tempfile::tempdir().unwrap();
+        let dir = scratch.path();
+        let missing = |flags| args(dir, flags).missing_secrets().map_err(|error| error.0);
+        assert_eq!(
+            missing("").unwrap(),
+            [CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET]
+        );
+        for other in [
+            "--connect-url http://a",
+            "--pusher-only",
+            "--client-token-jwks-file f",
+            "--anonymous-clients",
+        ] {
+            assert_eq!(
+                missing(other).unwrap(),
+                [CLUSTER_SECRET, FIRST_KEY],
+                "{other}"
+            );
+        }
+        assert_eq!(
+            missing("--cluster-secret-file a --first-key-file b").unwrap(),
+            [TOKEN_SECRET]
+        );
+        keep_or_write(&serve_node_dir(dir).join("identity"), "").unwrap();
+        assert!(missing("").unwrap_err().contains("no cluster.secret"));
+        assert_eq!(missing("--cluster-secret-file a").unwrap(), [TOKEN_SECRET]);
+        assert!(
+            args(&serve_node_dir(dir), "")
+                .missing_secrets()
+                .unwrap_err()
+                .0
+                .contains("of a directory node")
+        );
+    }
 }

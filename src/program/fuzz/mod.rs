@@ -26,12 +26,10 @@ use switchboard_gateway::tokens;
 use switchboard_node as node;
 use switchboard_runtime::net::framed::{self, Frame};
 use switchboard_runtime::net::http::Proxies;
-use switchboard_wire::frames::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
-use switchboard_wire::later::{KeyChanges, LaterRequest};
-use switchboard_wire::peer::{
-    Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, Request, Response,
-    Stamp, WatchFrame,
-};
+use switchboard_wire::delivery::{BatchResults, DeliveryBatch};
+use switchboard_wire::frames::{WatchMessage, WatcherFrame};
+use switchboard_wire::peer::{GatewayRequest, GatewayResponse, Hello, HelloAnswer, Response};
+use switchboard_wire::request::RequestFrame;
 use switchboard_wire::store_link::{StoreRequest, StoreResponse};
 
 use crate::command_line::CommandLine;
@@ -82,23 +80,19 @@ pub fn client_tokens(data: &[u8]) {
     tokens::fuzz::tokens(data);
 }
 
-/// Checks that a frame in either of its forms is read without a panic, and can be sent on.
-fn frame_reads_back<T: Frame + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
-    // A positional frame whose id is 0 in two bytes would read back as a tagged one.
-    let check = |bytes: &[u8]| {
-        if let Ok(frame) = framed::decode::<T>(bytes)
-            && bytes[0] == 0
-        {
-            assert_eq!(framed::encode(&frame).decoded(), frame);
-        }
-    };
-    check(bytes);
-
-    // A list of frames has the length before each.
-    if let Some((length, rest)) = bytes.split_first_chunk()
+/// Checks that each readable frame survives encoding and decoding.
+fn frames_read_back<T: Frame + PartialEq + std::fmt::Debug>(mut frames: &[u8]) {
+    // A list of tagged frames has the length before each.
+    if let Some((length, rest)) = frames.split_first_chunk()
         && let Some(first) = rest.get(..u32::from_be_bytes(*length) as usize)
+        && let Ok(frame) = framed::decode::<T>(first)
     {
-        check(first);
+        assert_eq!(framed::encode(&frame).decoded(), frame);
+    }
+
+    while let Ok((frame, rest)) = T::take_from(frames) {
+        assert_eq!(framed::encode(&frame).decoded(), frame);
+        frames = rest;
     }
 }
 
@@ -108,25 +102,19 @@ pub fn peer_messages(data: &[u8]) {
         return;
     };
 
-    match kind % 18 {
+    match kind % 12 {
         0 => read_back::<Hello>(messages),
         1 => read_back::<HelloAnswer>(messages),
-        2 => read_back::<Request>(messages),
+        2 => frames_read_back::<RequestFrame>(messages),
         3 => read_back::<Response>(messages),
-        4 => read_back::<WatchFrame>(messages),
-        5 => read_back::<Stamp>(messages),
-        6 => read_back::<Deliver>(messages),
-        7 => read_back::<Delivered>(messages),
-        8 => read_back::<GatewayRequest>(messages),
-        9 => read_back::<GatewayResponse>(messages),
-        10 => read_back::<(u64, u8, LaterRequest)>(messages),
-        11 => read_back::<(u8, KeyChanges)>(messages),
-        12 => read_back::<StoreRequest>(messages),
-        13 => read_back::<StoreResponse>(messages),
-        14 => frame_reads_back::<LinkRequest>(messages),
-        15 => frame_reads_back::<LinkAnswer>(messages),
-        16 => frame_reads_back::<QueryRequest>(messages),
-        _ => frame_reads_back::<QueryAnswer>(messages),
+        4 => frames_read_back::<WatchMessage>(messages),
+        5 => frames_read_back::<WatcherFrame>(messages),
+        6 => read_back::<StoreRequest>(messages),
+        7 => read_back::<StoreResponse>(messages),
+        8 => frames_read_back::<DeliveryBatch>(messages),
+        9 => frames_read_back::<BatchResults>(messages),
+        10 => frames_read_back::<GatewayRequest>(messages),
+        _ => frames_read_back::<GatewayResponse>(messages),
     }
 }
 

@@ -106,12 +106,8 @@ impl Credentials {
             self.report_secrets();
 
             let is_due = warned.is_none_or(|at| at.elapsed() >= WARN_EVERY);
-            let secrets_warning = self.secrets.as_ref().and_then(|secrets| secrets.warning());
-            if is_due && let Some(warning) = secrets_warning {
-                tracing::warn!(process = %self.process, "{warning}");
-            }
             let ends_soon = self.report_expiry(is_due);
-            if is_due && (ends_soon || secrets_warning.is_some()) {
+            if is_due && ends_soon {
                 warned = Some(Instant::now());
             }
 

@@ -6,14 +6,14 @@ mod dev_credentials;
 mod directory;
 mod gateway;
 mod open_files;
-mod standalone;
+mod serve;
 mod waiting;
 
 pub use dev::{is_child as is_dev_child, run as dev};
 pub use directory::run as directory;
 pub use gateway::run as gateway;
-pub use open_files::{fit_gateway, fit_node, fit_standalone, shortages_of_dev};
-pub use standalone::run as standalone;
+pub use open_files::{fit_gateway, fit_node, fit_serve, shortages_of_dev};
+pub use serve::run as serve;
 
 use std::io::{self, Write};
 

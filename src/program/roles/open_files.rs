@@ -49,10 +49,7 @@ pub fn shortages_of_dev(mut gateway: gateway::Settings) -> Vec<String> {
 
 /// Fits the limits of both roles in one process. The node serves the watches of the gateway, and no
 /// other of its limits shows outside.
-pub fn fit_standalone(
-    node: &mut node::Settings,
-    gateway: &mut gateway::Settings,
-) -> Option<String> {
+pub fn fit_serve(node: &mut node::Settings, gateway: &mut gateway::Settings) -> Option<String> {
     let files = raise_open_files_limit();
     let watches = node.api.watches_max;
     let mut of_node = (files / 8).min(INNER_NODE_FILES_MAX);

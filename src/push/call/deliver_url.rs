@@ -4,7 +4,7 @@ use axum::http::{Method, StatusCode};
 use switchboard_runtime::net::http::{Client, ClientError, Response, without_secrets};
 use switchboard_wire::call::{Call, CallAnswer, CallOutcome, Interruption, Obstacle};
 
-use crate::custom_bodies::{call_without_kind, outcome_of};
+use crate::custom_bodies::{call_for_url, outcome_of};
 use crate::deliver_url::json_headers;
 use crate::links::ANSWER_GRACE;
 use crate::trace::log_traced;
@@ -15,7 +15,7 @@ const ANSWER_BYTES_MAX: usize = (16 << 20) + 1024;
 /// Posts a call, and waits for its outcome.
 pub(super) async fn call(http: &Client, url: &str, call: &Call) -> CallOutcome {
     let trace = call.trace.as_deref();
-    let body = serde_json::to_vec(&call_without_kind(call)).expect("the body has a JSON form");
+    let body = serde_json::to_vec(&call_for_url(call)).expect("the body has a JSON form");
     let http = http.clone().answer_bytes_max(ANSWER_BYTES_MAX);
     let within = call.answer_within() + ANSWER_GRACE;
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use switchboard_deadline::Deadline;
+use switchboard_deadline::{Backoff, Deadline};
 use switchboard_directory::{ConnectionId, Revision};
 use switchboard_runtime::random;
 use switchboard_wire::call::{Call, CallOutcome, Interruption, Obstacle};
@@ -72,7 +72,7 @@ impl<V: View, L: Local> Router<V, L> {
 
         // The subscription precedes the first lookup, so that no change falls between the two.
         let mut changes = self.view.waiters().follow(user);
-        let mut pause = PAUSE_FIRST;
+        let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_LONGEST);
         let mut is_confirmed = false;
         loop {
             let failure = match self.try_call(request, &mut changes).await {
@@ -108,10 +108,9 @@ impl<V: View, L: Local> Router<V, L> {
                 CallFailure::Offline { .. } | CallFailure::Several(_)
             ) {
                 next_try = Deadline::after(retry_period);
-                pause = PAUSE_FIRST;
+                backoff.reset();
             } else {
-                next_try = Deadline::after(random::jittered(pause, 0.2));
-                pause = (pause * 2).min(PAUSE_LONGEST);
+                next_try = Deadline::after(random::jittered(backoff.next_pause(), 0.2));
             }
 
             // A change and the end of the pause both lead to the next try.

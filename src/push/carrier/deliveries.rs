@@ -4,20 +4,17 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Release};
-use switchboard_wire::bodies::{ReleaseBody, ReleaseRequest};
 use switchboard_wire::call::{Call, CallOutcome, Interruption, Obstacle};
 use switchboard_wire::delivery::{
-    Batch, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, Receipt, Recipients,
+    BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, Receipt, Recipients, SmallList,
 };
-use switchboard_wire::legacy::EmptyPush;
+use switchboard_wire::http::ReleaseRequest;
 use switchboard_wire::peer::{MissedPushes, TargetStatus};
 use switchboard_wire::session_stream::{DeliveryKind, WRITTEN};
 use switchboard_wire::trace::Trace;
 
 use super::stream::{CarriedStream, NoResult, OnStall, Request, SentFrame};
-use crate::custom_bodies::{
-    WithKind, call_with_kind, call_without_kind, outcome_of, push_for_stream, result_of,
-};
+use crate::custom_bodies::{WithKind, call_for_stream, outcome_of, push_for_stream, result_of};
 use crate::early_results::{self, LINGER, OnEarlyResults};
 use crate::trace::log_traced;
 
@@ -27,10 +24,7 @@ const DELIVER: &str = "deliver";
 /// Messages that have entered a stream, or were refused by it.
 #[derive(Debug, Default)]
 pub struct EnteredDeliveries {
-    frames: Batch<Result<SentFrame, NoResult>>,
-    /// Whether the process itself tells the clients that it passes by. One of 0.4.0 may rely on a
-    /// notice after each late push.
-    reports_skips: bool,
+    frames: SmallList<Result<SentFrame, NoResult>>,
 }
 
 impl EnteredDeliveries {
@@ -39,11 +33,9 @@ impl EnteredDeliveries {
         self,
         deliveries: &[Delivery],
         on_early: OnEarlyResults<'_>,
-    ) -> Batch<DeliveryResult> {
-        let reports_skips = self.reports_skips;
+    ) -> SmallList<DeliveryResult> {
         let frames = self.frames.into_iter().enumerate();
-        let pending = frames
-            .map(move |(index, sent)| result_of_frame(sent, &deliveries[index], reports_skips));
+        let pending = frames.map(move |(index, sent)| result_of_frame(sent, &deliveries[index]));
 
         let mut results = early_results::collect(pending, Deadline::after(LINGER), on_early).await;
         results.resize(deliveries.len(), DeliveryFailure::NotSent.into());
@@ -51,11 +43,7 @@ impl EnteredDeliveries {
     }
 }
 
-async fn result_of_frame(
-    sent: Result<SentFrame, NoResult>,
-    delivery: &Delivery,
-    reports_skips: bool,
-) -> DeliveryResult {
+async fn result_of_frame(sent: Result<SentFrame, NoResult>, delivery: &Delivery) -> DeliveryResult {
     let result = match sent {
         Ok(frame) => frame.result().await,
         Err(refusal) => Err(refusal),
@@ -69,10 +57,8 @@ async fn result_of_frame(
         }),
         Err(NoResult::Closed) => DeliveryFailure::NotSent.into(),
         Err(NoResult::Full | NoResult::Stalled) => DeliveryFailure::Busy.into(),
-        Err(NoResult::Late) if reports_skips || is_for_process(delivery) => {
-            DeliveryFailure::StreamLate.into()
-        }
-        Err(NoResult::Late | NoResult::Interrupted) => DeliveryFailure::NoAnswer.into(),
+        Err(NoResult::Late) => DeliveryFailure::StreamLate.into(),
+        Err(NoResult::Interrupted) => DeliveryFailure::NoAnswer.into(),
         Err(NoResult::Lost) => DeliveryFailure::StreamLost.into(),
     }
 }
@@ -80,11 +66,6 @@ async fn result_of_frame(
 /// Whether a result is the JSON text of [`WRITTEN`], which needs no parser.
 fn is_written(body: &[u8]) -> bool {
     matches!(body, [b'"', text @ .., b'"'] if text == WRITTEN.as_bytes())
-}
-
-/// Whether a message has arrived once the process reads it. One for clients can still fail then.
-fn is_for_process(delivery: &Delivery) -> bool {
-    matches!(&delivery.to, Recipients::Broadcast(filter) if filter.is_for_process)
 }
 
 /// Result of a push that all its connections have, or that the process has taken. A broadcast to
@@ -132,7 +113,7 @@ impl CarriedStream {
 
         let send = |delivery: &Delivery| {
             let message = &delivery.message;
-            let body = push_for_stream(self.id.epoch, delivery, self.has_kinds);
+            let body = push_for_stream(self.id.epoch, delivery);
             let within = Duration::from_millis(message.timeout_ms.into());
             let mut request = Request::new(DELIVER, &body, trace, within, OnStall::Send);
             request.payload = message.data.binary();
@@ -140,7 +121,6 @@ impl CarriedStream {
         };
         EnteredDeliveries {
             frames: deliveries.iter().map(send).collect(),
-            reports_skips: self.has_kinds,
         }
     }
 
@@ -148,13 +128,8 @@ impl CarriedStream {
         let result = async {
             let trace = call.trace.as_deref();
             let within = call.answer_within();
-            let request = if self.has_kinds {
-                let body = call_with_kind(call);
-                Request::new(DELIVER, &body, trace, within, OnStall::Persist)
-            } else {
-                let body = call_without_kind(call);
-                Request::new(DELIVER, &body, trace, within, OnStall::Persist)
-            };
+            let body = call_for_stream(call);
+            let request = Request::new(DELIVER, &body, trace, within, OnStall::Persist);
 
             let sent = self.send(&request)?;
             let _open = OpenCall {
@@ -176,33 +151,19 @@ impl CarriedStream {
 
     /// Frame with a notice of missed pushes.
     pub(super) fn notice(&self, fields: &MissedPushes, within: Duration) -> Request {
-        if self.has_kinds {
-            let body = WithKind {
-                kind: DeliveryKind::Missed,
-                fields,
-            };
-            Request::new(DELIVER, &body, None, within, OnStall::Refuse)
-        } else {
-            let body = EmptyPush::of_notice(fields);
-            Request::new(DELIVER, &body, None, within, OnStall::Refuse)
-        }
+        let body = WithKind {
+            kind: DeliveryKind::Missed,
+            fields,
+        };
+        Request::new(DELIVER, &body, None, within, OnStall::Refuse)
     }
 
     pub(super) fn release(&self, id: ConnectionId, release: &Release) {
-        let fields = ReleaseRequest::new(id, release);
-        let request = if self.has_kinds {
-            let body = WithKind {
-                kind: DeliveryKind::Release,
-                fields,
-            };
-            Request::new(DELIVER, &body, None, Duration::ZERO, OnStall::Send)
-        } else {
-            let body = ReleaseBody {
-                kind: String::from("release"),
-                request: fields,
-            };
-            Request::new(DELIVER, &body, None, Duration::ZERO, OnStall::Send)
+        let body = WithKind {
+            kind: DeliveryKind::Release,
+            fields: ReleaseRequest::new(id, release),
         };
+        let request = Request::new(DELIVER, &body, None, Duration::ZERO, OnStall::Send);
 
         // The process confirms it with an `unregister`.
         let _ = self.send(&request);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use switchboard_runtime::clock::millis;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::LogThrottle;
-use switchboard_wire::bodies::{RefusedStream, StreamRefusalCause};
+use switchboard_wire::http::{RefusedStream, StreamRefusalCause};
 use switchboard_wire::stream_report::StreamOrigin;
 use tokio::time::Instant;
 

@@ -195,8 +195,6 @@ pub struct CarriedStreamSettings {
     pub app: Option<Arc<str>>,
     /// Lease of its session.
     pub lease: Duration,
-    /// Whether it has asked for deliveries with a `kind`.
-    pub has_kinds: bool,
 }
 
 /// Session stream at its carrier.
@@ -205,8 +203,6 @@ pub struct CarriedStream {
     /// Session and attachment.
     pub id: AttachmentId,
     pub(super) app: Option<Arc<str>>,
-    /// Whether the process has asked for deliveries with a `kind`.
-    pub(super) has_kinds: bool,
     state: Lock<State>,
     /// Wakes the writer of the socket.
     unwritten: Notify,
@@ -307,11 +303,7 @@ impl CarriedStream {
         settings: CarriedStreamSettings,
         share: QueueShare,
     ) -> Self {
-        let CarriedStreamSettings {
-            app,
-            lease,
-            has_kinds,
-        } = settings;
+        let CarriedStreamSettings { app, lease } = settings;
         let ticks = u32::try_from(lease.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX);
         let state = State {
             silent_ticks_max: (ticks / STALLS_IN_LEASE).max(STALL_TICKS_MIN),
@@ -322,7 +314,6 @@ impl CarriedStream {
         Self {
             id,
             app,
-            has_kinds,
             state: Lock::new(state),
             unwritten: Notify::new(),
             busy: Notify::new(),
@@ -543,7 +534,6 @@ mod tests {
             CarriedStreamSettings {
                 app: None,
                 lease: Duration::from_secs(3),
-                has_kinds: false,
             },
             share,
         )

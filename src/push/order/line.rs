@@ -47,7 +47,7 @@ struct Progress {
 
 /// Place of one part in its line. Dropping it lets the next part enter.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct LinePlace {
     line: Arc<Line>,
     claim: Claim,
     /// Sender and number of the run.
@@ -57,7 +57,7 @@ pub(crate) struct Place {
 /// Part that has entered its way. Dropping it ends the part.
 #[derive(Debug)]
 pub(crate) struct OpenPart<'a> {
-    place: &'a Place,
+    place: &'a LinePlace,
     /// Positions before and after the part.
     start: u64,
     end: u64,
@@ -65,8 +65,8 @@ pub(crate) struct OpenPart<'a> {
 
 impl Line {
     /// Takes a place for a part of a run.
-    pub(super) fn join(self: &Arc<Self>, order: Order) -> Place {
-        Place {
+    pub(super) fn join(self: &Arc<Self>, order: Order) -> LinePlace {
+        LinePlace {
             line: Arc::clone(self),
             claim: self.turns.join(order.number),
             order,
@@ -91,7 +91,7 @@ impl Line {
     }
 }
 
-impl Place {
+impl LinePlace {
     /// Waits for the turn of this part.
     pub(crate) async fn wait(&self) {
         self.line.turns.wait(self.claim).await;
@@ -217,7 +217,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for LinePlace {
     fn drop(&mut self) {
         self.leave();
     }

@@ -22,7 +22,7 @@ mod sequence;
 mod turns;
 
 use line::Line;
-pub(crate) use line::Place;
+pub(crate) use line::LinePlace;
 use requests::Requests;
 pub use sequence::Sequence;
 pub(crate) use sequence::{QueuedPush, Run};

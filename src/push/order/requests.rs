@@ -1,6 +1,6 @@
-//! Order on a way without a queue: a `deliver_url`, or the link to a gateway of 0.4.0.
+//! Order on a `deliver_url`, which has no queue.
 //!
-//! Requests on such a way can overtake each other, and only an answer shows that one has arrived.
+//! Its requests can overtake each other, and only an answer shows that one has arrived.
 //! So a request waits for the answers to earlier ones that may share a receiver with it. Parts that
 //! wait for the same answer share the next request.
 
@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 
 use switchboard_directory::ConnectionId;
 use switchboard_runtime::lock::Lock;
-use switchboard_wire::delivery::{Batch, Delivery, DeliveryResult};
+use switchboard_wire::delivery::{Delivery, DeliveryResult, SmallList};
 use tokio::sync::{Notify, oneshot};
 
-use super::Place;
+use super::LinePlace;
 
 /// Open and waiting requests of one line.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ struct Request {
 #[derive(Debug)]
 struct Follower {
     deliveries: Vec<Delivery>,
-    results: oneshot::Sender<Batch<DeliveryResult>>,
+    results: oneshot::Sender<SmallList<DeliveryResult>>,
 }
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ struct Receivers {
 enum Role {
     /// The part sends the request with this id.
     Leader(u64),
-    Follower(oneshot::Receiver<Batch<DeliveryResult>>),
+    Follower(oneshot::Receiver<SmallList<DeliveryResult>>),
 }
 
 /// Request whose leader has not finished. Dropping it lets later requests go.
@@ -76,14 +76,14 @@ impl Receivers {
     }
 }
 
-impl Place {
+impl LinePlace {
     /// Sends a part, which has its turn, in a request that `send` makes. Returns `None` if the part
     /// that was to send the request has given up.
-    pub(crate) async fn send_in_request<F: Future<Output = Batch<DeliveryResult>>>(
+    pub(crate) async fn send_in_request<F: Future<Output = SmallList<DeliveryResult>>>(
         &self,
         deliveries: &[Delivery],
         send: impl FnOnce(Vec<Delivery>) -> F,
-    ) -> Option<Batch<DeliveryResult>> {
+    ) -> Option<SmallList<DeliveryResult>> {
         let requests = self.requests();
         let role = requests.add(deliveries);
         // The list of requests keeps the order from here on, and later parts may join this one.

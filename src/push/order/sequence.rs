@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use super::rule::SentRuns;
 use super::turns::{Claim, Turns};
-use super::{Line, Place};
+use super::{Line, LinePlace};
 use crate::request::{PushRequest, StoredPush};
 
 /// Most pushes that leave the queue together.
@@ -221,7 +221,7 @@ impl Run<'_> {
     }
 
     /// Gives the part for one session a place in its line. It may have deliveries of later runs.
-    pub(crate) fn join_line(&self, epoch: Epoch, deliveries: &[Delivery]) -> Place {
+    pub(crate) fn join_line(&self, epoch: Epoch, deliveries: &[Delivery]) -> LinePlace {
         let state = &mut *self.sequence.state.lock();
         for delivery in deliveries {
             let order = delivery.message.order.unwrap_or(self.order());

@@ -23,7 +23,6 @@ use switchboard_runtime::net::http::{Client, without_secrets};
 use switchboard_runtime::random;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::delivery::Delivery;
-use switchboard_wire::legacy::EmptyPush;
 use switchboard_wire::peer::{GatewayAsk, MissedPushes};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -334,7 +333,7 @@ impl Backlogs {
         while let Some(receivers) = self.take(epoch) {
             let failure = match &way {
                 Way::Url(url) => {
-                    let notice = EmptyPush::of_notice(&receivers.missed);
+                    let notice = crate::custom_bodies::notice_for_url(&receivers.missed);
                     post(&self.http, url, &notice, None, NOTICE_TIMEOUT)
                         .await
                         .err()

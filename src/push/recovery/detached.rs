@@ -17,10 +17,10 @@ use futures_util::FutureExt;
 use switchboard_directory::{ConnectionId, Revision};
 use switchboard_runtime::limit::Limit;
 use switchboard_wire::delivery::{
-    Batch, Delivery, DeliveryFailure, DetachedRecipients, Message, Receipt, Recipients,
+    CONNECTIONS_MAX, Delivery, DeliveryFailure, DetachedRecipients, Message, Receipt, Recipients,
+    SmallList,
 };
 use switchboard_wire::detached::ExplicitEnd;
-use switchboard_wire::legacy::CONNECTIONS_MAX;
 use switchboard_wire::peer::{TargetStatus, Who};
 
 use crate::named::Attempt;
@@ -342,7 +342,7 @@ impl<V: View, L: Local> Router<V, L> {
         ids: &[ConnectionId],
         unsettled: &mut Unsettled,
         context: BatchContext<'_>,
-    ) -> Result<Batch<Receipt>, PushRefused> {
+    ) -> Result<SmallList<Receipt>, PushRefused> {
         let sessions = self.view.sessions().value;
         // The same process may have a new session by now, so the name counts and not the epoch.
         let Some(SessionLoad { epoch, session, .. }) = sessions
@@ -350,19 +350,19 @@ impl<V: View, L: Local> Router<V, L> {
             .find(|live| live.session.gateway == *gateway)
         else {
             unsettled.ended = Some(Arc::clone(gateway));
-            return Ok(Batch::new());
+            return Ok(SmallList::new());
         };
         // A custom gateway has no replay buffers.
         if self.local.epoch() != Some(epoch) && session.addresses.peer.is_none() {
-            return Ok(Batch::new());
+            return Ok(SmallList::new());
         }
         // A notice can follow in a report, so only a message waits for a silent gateway.
         if !request.may_wait && self.search.is_silent(epoch) {
             unsettled.gateways.insert(Arc::clone(gateway));
-            return Ok(Batch::new());
+            return Ok(SmallList::new());
         }
 
-        let mut batches = Batch::new();
+        let mut batches = SmallList::new();
         let batch = GatewayBatch::of(&mut batches, epoch, &session);
         batch.deliveries.push(for_detached(request, ids));
         self.send_all(&mut batches, context).await;

@@ -27,7 +27,7 @@ use switchboard_wire::watch::EndedConnection;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use crate::links::{GatewayPeer, QueryFailure, QueryLinks};
+use crate::links::{GatewayPeer, QueryLinks};
 use crate::request::Target;
 use crate::view::{RESUME_WINDOW_MAX, View};
 
@@ -178,7 +178,7 @@ impl GatewaySearch {
         let candidates = self.candidates(who);
         let answers = join_all(candidates.iter().map(async |(epoch, session)| {
             if self.is_silent(*epoch) {
-                return Err(QueryFailure::Silent);
+                return None;
             }
             let ask = DetachedAsk::Of(who.clone());
             self.ask(&self.links, *epoch, session, ask).await
@@ -187,7 +187,7 @@ impl GatewaySearch {
         let mut result = SearchResult::default();
         for (answer, (epoch, session)) in answers.await.into_iter().zip(&candidates) {
             match answer {
-                Ok(DetachedAnswer::Of(Some((user, ids)))) => {
+                Some(DetachedAnswer::Of(Some((user, ids)))) => {
                     let ended = |id| EndedConnection {
                         id,
                         user: Arc::clone(&user),
@@ -195,8 +195,8 @@ impl GatewaySearch {
                     };
                     result.found.extend(ids.into_iter().map(ended));
                 }
-                Ok(_) | Err(QueryFailure::Unsupported) => {}
-                Err(QueryFailure::Silent) => {
+                Some(_) => {}
+                None => {
                     self.note_silence(*epoch);
                     result.unanswered.insert(Arc::clone(&session.gateway));
                 }
@@ -223,7 +223,7 @@ impl GatewaySearch {
             {
                 let ask = DetachedAsk::Ended(part.to_vec());
                 let answer = self.ask(&self.links, *epoch, session, ask).await;
-                if matches!(answer, Err(QueryFailure::Silent)) {
+                if answer.is_none() {
                     if self.warnings.is_due() {
                         tracing::warn!(
                             gateway = %session.gateway,
@@ -414,9 +414,9 @@ impl GatewaySearch {
         let revision = self.view.revision();
         if has_answered && self.needs_filter(epoch) {
             let filter = match self.ask(&links, epoch, &session, DetachedAsk::Users).await {
-                Ok(DetachedAnswer::Users(filter)) => Some(filter),
-                Ok(_) | Err(QueryFailure::Unsupported) => Some(UserFilter::default()),
-                Err(QueryFailure::Silent) => None,
+                Some(DetachedAnswer::Users(filter)) => Some(filter),
+                Some(_) => Some(UserFilter::default()),
+                None => None,
             };
             has_answered = filter.is_some();
             if let Some(filter) = filter
@@ -464,7 +464,7 @@ impl GatewaySearch {
                 })
             };
             let report = DetachedAsk::Missed(taken.iter().filter_map(missed).collect());
-            if self.ask(links, epoch, session, report).await == Err(QueryFailure::Silent) {
+            if self.ask(links, epoch, session, report).await.is_none() {
                 for (receiver, resolved) in taken {
                     self.enqueue(epoch, receiver, resolved);
                 }
@@ -485,22 +485,26 @@ impl GatewaySearch {
         }
     }
 
+    /// Sends a query to the gateway of a session. `None` if the gateway is silent.
     async fn ask(
         &self,
         links: &QueryLinks,
         epoch: Epoch,
         session: &Session,
         ask: DetachedAsk,
-    ) -> Result<DetachedAnswer, QueryFailure> {
+    ) -> Option<DetachedAnswer> {
         if let Some(answer) = (self.own)(epoch, &ask) {
-            return Ok(answer);
+            return Some(answer);
         }
 
-        let to = GatewayPeer::of(session).ok_or(QueryFailure::Unsupported)?;
+        // A custom gateway has no detached clients.
+        let Some(to) = GatewayPeer::of(session) else {
+            return Some(DetachedAnswer::Noted);
+        };
         let ask = GatewayAsk::Detached(ask);
-        match links.try_ask(&to, ask, ASK_WITHIN).await? {
-            GatewayAnswer::Detached(answer) => Ok(answer),
-            _ => Err(QueryFailure::Silent),
+        match links.ask(&to, ask, ASK_WITHIN).await? {
+            GatewayAnswer::Detached(answer) => Some(answer),
+            _ => None,
         }
     }
 

@@ -4,7 +4,7 @@ use std::iter::Peekable;
 use std::ops::Range;
 use std::sync::Arc;
 
-use switchboard_wire::delivery::Batch;
+use switchboard_wire::delivery::SmallList;
 use switchboard_wire::peer::Ack;
 
 use crate::order::{QueuedPush, Run};
@@ -22,10 +22,10 @@ pub(super) type Grouping = fn(&PushRequest, &PushRequest) -> bool;
 /// Pushes of at least one run. A *position* is the index of a push in its burst.
 #[derive(Default)]
 pub(super) struct Burst {
-    pub(super) tags: Batch<usize>,
-    pub(super) requests: Batch<PushRequest>,
+    pub(super) tags: SmallList<usize>,
+    pub(super) requests: SmallList<PushRequest>,
     /// Positions of each run.
-    pub(super) runs: Batch<Range<usize>>,
+    pub(super) runs: SmallList<Range<usize>>,
     /// Places in the store, each with the position of its push.
     stored: Vec<(usize, StoredPush)>,
     bytes: usize,

@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use smallvec::smallvec;
 use switchboard_deadline::Deadline;
-use switchboard_wire::delivery::Batch;
+use switchboard_wire::delivery::SmallList;
 
 use super::results::{FinishedPush, OnResults};
 use crate::order::{QueuedPush, Sequence};
@@ -201,7 +201,7 @@ fn extract_held(
 }
 
 /// The topics of a list as targets of their own, or else the target itself.
-fn single_targets(target: &Target) -> Batch<Target> {
+fn single_targets(target: &Target) -> SmallList<Target> {
     match target {
         Target::Topics(topics) => topics.iter().map(Arc::clone).map(Target::Topic).collect(),
         target => smallvec![target.clone()],

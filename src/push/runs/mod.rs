@@ -14,7 +14,7 @@ use std::sync::Arc;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use smallvec::smallvec;
 use switchboard_runtime::lock::Lock;
-use switchboard_wire::delivery::Batch;
+use switchboard_wire::delivery::SmallList;
 use switchboard_wire::peer::Ack;
 
 use self::burst::{Burst, Grouping};
@@ -65,7 +65,7 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Carries out a batch of several runs, with one result for each push.
-    pub(crate) async fn push_in_runs(&self, requests: &[PushRequest]) -> Batch<PushResult> {
+    pub(crate) async fn push_in_runs(&self, requests: &[PushRequest]) -> SmallList<PushResult> {
         let sequence = Sequence::default();
         sequence.add_all(requests.iter().cloned().enumerate());
 
@@ -76,7 +76,7 @@ impl<V: View, L: Local> Router<V, L> {
             sequence.confirm(u64::MAX);
         }
 
-        let all: Lock<Batch<PushResult>> =
+        let all: Lock<SmallList<PushResult>> =
             Lock::new(smallvec![Err(PushRefused::Timeout); requests.len()]);
         let collect = |run: RunResults<'_>| {
             let all = &mut *all.lock();
@@ -149,7 +149,7 @@ impl<V: View, L: Local> Router<V, L> {
         if burst.requests[0].target.is_for_processes() {
             let context = BatchContext::of(&burst.requests, Some(&first));
             let report =
-                |results: Batch<_>| on_results(results.into_iter().map(finished).collect());
+                |results: SmallList<_>| on_results(results.into_iter().map(finished).collect());
             Box::pin(self.push_to_processes(&burst.requests, context, is_stale, report)).await;
         } else if burst.runs.len() == 1 {
             let context = BatchContext::of(&burst.requests, Some(&first));

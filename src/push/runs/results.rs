@@ -1,6 +1,6 @@
 //! Results of a sequence, as its sender gets them.
 
-use switchboard_wire::delivery::Batch;
+use switchboard_wire::delivery::SmallList;
 
 use crate::request::{PushRequest, PushResult};
 
@@ -16,7 +16,7 @@ pub struct FinishedPush<'a> {
 }
 
 /// Results of at least one push of a sequence.
-pub type RunResults<'a> = Batch<FinishedPush<'a>>;
+pub type RunResults<'a> = SmallList<FinishedPush<'a>>;
 
 /// Receiver of the results of a sequence, in any order.
 pub type OnResults<'a> = dyn Fn(RunResults<'_>) + Sync + 'a;

@@ -9,10 +9,10 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_runtime::lock::Lock;
-use switchboard_wire::delivery::{Batch, DeliveryResult, EarlyResults};
+use switchboard_wire::delivery::{DeliveryResult, EarlyResults, SmallList};
 
 use super::burst::Burst;
-use crate::order::{Place, Run};
+use crate::order::{LinePlace, Run};
 use crate::request::{PushRefused, PushRequest, PushResult};
 use crate::router::{BatchContext, GatewayBatch, Local, Router};
 use crate::view::View;
@@ -34,7 +34,7 @@ struct Part {
     gateway: usize,
     deliveries: Range<usize>,
     has_several_runs: bool,
-    place: Place,
+    place: LinePlace,
 }
 
 /// Result of the delivery with this index at the gateway with this index.
@@ -128,7 +128,7 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         requests: &'a [PushRequest],
         context: BatchContext<'_>,
-    ) -> Option<(Attempts<'a>, Batch<GatewayBatch>)> {
+    ) -> Option<(Attempts<'a>, SmallList<GatewayBatch>)> {
         if requests[0].target.is_broadcast() {
             let attempts = context
                 .deadline
@@ -207,20 +207,21 @@ impl<V: View, L: Local> Router<V, L> {
         positions: Range<usize>,
         run: Run<'a>,
         context: BatchContext<'a>,
-    ) -> BoxFuture<'a, Batch<PushResult>> {
+    ) -> BoxFuture<'a, SmallList<PushResult>> {
         let requests = &progress.burst.requests[positions.clone()];
         match &mut progress.attempts {
             Attempts::Named(all) => {
                 let mut own =
-                    Batch::from_iter(all[positions].iter_mut().map(named::Attempt::extract));
+                    SmallList::from_iter(all[positions].iter_mut().map(named::Attempt::extract));
                 Box::pin(async move {
                     self.finish_named(requests, &mut own, context.with_run(&run))
                         .await
                 })
             }
             Attempts::Broadcasts(all) => {
-                let own =
-                    Batch::from_iter(all[positions].iter_mut().map(broadcast::Attempt::extract));
+                let own = SmallList::from_iter(
+                    all[positions].iter_mut().map(broadcast::Attempt::extract),
+                );
                 Box::pin(async move {
                     self.finish_broadcasts(requests, own, context.with_run(&run))
                         .await

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use switchboard_directory::{MessageRules, Stream, StreamKind};
-use switchboard_wire::delivery::{Batch, BroadcastTotals, Message};
+use switchboard_wire::delivery::{BroadcastTotals, Message, SmallList};
 use switchboard_wire::stored::{Append, AppendKey, Link, StoreError, account};
 
 use crate::key;
@@ -49,7 +49,7 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         requests: &[PushRequest],
         context: BatchContext<'_>,
-    ) -> Batch<PushResult> {
+    ) -> SmallList<PushResult> {
         let links = self.append(requests).await;
 
         let mut routed = Vec::with_capacity(requests.len());

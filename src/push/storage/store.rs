@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, ready};
 use switchboard_directory::Stream;
-use switchboard_wire::bodies::{MessageStoreCompacted, StoreState};
+use switchboard_wire::http::{MessageStoreCompacted, StoreState};
 use switchboard_wire::store_backup::{Export, ExportPage, Import, ImportCounts};
 use switchboard_wire::store_link::FirstAppend;
 use switchboard_wire::stored::{Append, Link, Page, Read, StoreError, Usage};

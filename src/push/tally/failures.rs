@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use switchboard_directory::{Epoch, Revision};
 use switchboard_runtime::lock::Lock;
-use switchboard_wire::bodies::FailingGateway;
+use switchboard_wire::http::FailingGateway;
 use switchboard_wire::peer::TargetStatus;
 
 use super::series::{INTERVAL_MS, INTERVALS};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use switchboard_runtime::lock::Lock;
-use switchboard_wire::bodies::{OutageCause, PushOutage};
+use switchboard_wire::http::{OutageCause, PushOutage};
 
 use super::series::{INTERVAL_MS, INTERVALS};
 

@@ -46,7 +46,7 @@ use switchboard_deadline::Deadline;
 use tokio::net::lookup_host;
 
 pub use crate::text_file::{
-    TextFileError, decode_marked, decode_text, load_text, read_bytes, read_text,
+    NoText, TextFileError, decode_document, decode_text, load_text, read_bytes, read_text,
 };
 
 /// Longest wait for the other side to accept a connection.

@@ -318,15 +318,6 @@ impl Caller {
 
         let why = match deadline.limit(self.connection.calls(node)).await {
             Ok(Ok(calls)) => {
-                let earlier = || {
-                    format!(
-                        "node {node} has the message store, and runs an earlier release; upgrade it"
-                    )
-                };
-                let operation = operation
-                    .sent(calls.version())
-                    .ok_or_else(|| StoreError::Unavailable(earlier()))?;
-
                 let seen = self.seen_in(choice);
                 let answer = async {
                     let sent = calls

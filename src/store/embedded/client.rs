@@ -9,7 +9,7 @@ use switchboard_directory::Stream;
 use switchboard_peer::links::Routes;
 use switchboard_push::storage::store::{MessageStore, Pause};
 use switchboard_runtime::random;
-use switchboard_wire::bodies::MessageStoreCompacted;
+use switchboard_wire::http::MessageStoreCompacted;
 use switchboard_wire::peer::{FRAME_BYTES_MAX, Hello};
 use switchboard_wire::store_backup::{Export, ExportPage, Import, ImportCounts};
 use switchboard_wire::store_copy::{CopyRequest, CopyState, PlannedStop};

@@ -10,7 +10,6 @@ use switchboard_runtime::net::tls::PeerName;
 use switchboard_wire::peer::Hello;
 use switchboard_wire::store_copy::{CopyRequest, CopyState};
 use switchboard_wire::store_link::{StoreOperation, StoreOutcome, StoreRequest, StoreResponse};
-use switchboard_wire::versions::{STORE_MOVES, STORED_MESSAGES};
 use tokio::time::{Instant, sleep_until};
 
 use super::error::{LinkError, LookupError};
@@ -85,9 +84,6 @@ impl NodeLink {
                 name: calls.name().to_string(),
                 address: calls.address().to_string(),
             });
-        }
-        if calls.version() < STORED_MESSAGES {
-            return Err(LinkError::EarlierRelease);
         }
 
         self.stream = Some(stream);
@@ -177,10 +173,6 @@ impl Connection {
         within: Duration,
     ) -> Result<CopyState, Arc<LinkError>> {
         let calls = self.calls(node).await?;
-        if calls.version() < STORE_MOVES {
-            return Err(Arc::new(LinkError::EarlierRelease));
-        }
-
         let sent = calls
             .send(|id| StoreRequest {
                 id,

@@ -150,8 +150,6 @@ pub(super) enum LinkError {
     Closed,
     #[error("{name} answers at {address}")]
     OtherPeer { name: String, address: String },
-    #[error("it runs an earlier release; upgrade it")]
-    EarlierRelease,
     #[error("it does not answer")]
     NoAnswer,
     #[error(transparent)]

@@ -11,7 +11,6 @@ use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_wire::frames::STOP_NOTICE;
 use switchboard_wire::store_link::{StoreRequest, StoreResponse};
 use switchboard_wire::stored::StoreError;
-use switchboard_wire::versions::STORE_MOVES;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::sleep;
 
@@ -39,21 +38,19 @@ const FINISH_WITHIN: Duration = Duration::from_millis(600);
 /// If the link breaks, or the caller sends something else.
 pub async fn serve(
     host: &Arc<Host>,
-    version: u8,
     mut reader: FrameReader<ReadHalf>,
     writer: WriteHalf,
 ) -> io::Result<()> {
     let (answers, mut unwritten) = mpsc::channel(ANSWERS_MAX);
     let (submitted, mut unanswered) = mpsc::channel(ANSWERS_MAX);
     let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_BYTES));
-    let knows_pauses = version >= STORE_MOVES;
-    let _awaited = knows_pauses.then(|| host.links.token());
+    let _awaited = host.links.token();
 
     let reading = async {
         loop {
             let next = tokio::select! {
                 biased;
-                () = host.stopping.cancelled(), if knows_pauses => break,
+                () = host.stopping.cancelled() => break,
                 next = reader.next() => next?,
             };
             let Some(StoreRequest {
@@ -65,11 +62,10 @@ pub async fn serve(
                 return Ok(());
             };
 
-            let operation = operation.received();
             let permit = Arc::clone(&in_flight)
                 .acquire_many_owned(weight(&operation))
                 .await;
-            let answer = answer_before_stop(host, host.submit(seen, operation).await, knows_pauses);
+            let answer = answer_before_stop(host, host.submit(seen, operation).await);
             let response = async move {
                 let result = answer.await;
                 (StoreResponse { id, result }, permit)
@@ -111,27 +107,18 @@ pub async fn serve(
     }
 }
 
-/// Answer that is there in time for the notice of a stop, in a form that the caller reads.
-async fn answer_before_stop(
-    host: &Host,
-    answer: impl Future<Output = Answer>,
-    knows_pauses: bool,
-) -> Answer {
+/// Answer that is there in time for the notice of a stop.
+async fn answer_before_stop(host: &Host, answer: impl Future<Output = Answer>) -> Answer {
     let end = async {
         host.stopping.cancelled().await;
         sleep(FINISH_WITHIN).await;
     };
-    let answer = tokio::select! {
+    tokio::select! {
         biased;
         answer = answer => answer,
         () = end => {
             let why = "the message store has stopped before its disk answered";
             Err(StoreError::Unknown(why.to_owned()))
         }
-    };
-
-    match answer {
-        Err(StoreError::Paused(why)) if !knows_pauses => Err(StoreError::Unavailable(why)),
-        answer => answer,
     }
 }

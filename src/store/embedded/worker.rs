@@ -358,20 +358,19 @@ fn apply(
     refusals: &mut Refusals,
 ) -> Result<StoreOutcome, Error> {
     Ok(match operation {
+        StoreOperation::Reserved1(none) => match *none {},
         StoreOperation::Check => StoreOutcome::Checked,
         StoreOperation::Usage => StoreOutcome::Usage(refusals.usage(
             writer.records.state,
             writer.records.ledger,
             &writer.room,
         )),
-        StoreOperation::Append(appends) | StoreOperation::AppendFor(_, appends) => {
-            StoreOutcome::Appended(
-                appends
-                    .iter()
-                    .map(|append| writer.append(append))
-                    .collect::<Result<_, _>>()?,
-            )
-        }
+        StoreOperation::Append(appends) => StoreOutcome::Appended(
+            appends
+                .iter()
+                .map(|append| writer.append(append))
+                .collect::<Result<_, _>>()?,
+        ),
         StoreOperation::Read(read) => StoreOutcome::Read(writer.read(read)?),
         StoreOperation::Delete(stream) => StoreOutcome::Deleted(writer.delete(stream)?),
         StoreOperation::Survey(query) => {

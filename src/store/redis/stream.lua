@@ -7,7 +7,7 @@
 -- The answer has the result of the operation, and the bytes by which the stream has grown.
 --
 -- Offsets stay in packed records and integer replies, because Lua prints only 14 digits.
-local HEAD = '>dI4dBc24' -- offset, tag, offset up to which messages may be lost, has list, era
+local HEAD = '>dI4xxxxxxxxxc24' -- offset, tag, 9 unused bytes, era
 local HEAD_BYTES = 45 -- the index follows
 local HEADER = '>dI4I4ddI4' -- offset, tag, previous tag, time in ms, bytes before it, size
 local KEY = '>dI4I4dc16' -- offset, tag, previous tag, time in ms, digest
@@ -73,11 +73,10 @@ local function trim()
   end
 end
 
--- `lost` and `has_list` serve processes of 0.3.0, which store a lost message again.
-local offset, tag, lost, has_list, head_era = 0, 0, 0, 0, nil
+local offset, tag, head_era = 0, 0, nil
 local stored_head = call('GET', head_key)
 if stored_head then
-  offset, tag, lost, has_list, head_era = struct.unpack(HEAD, stored_head)
+  offset, tag, head_era = struct.unpack(HEAD, stored_head)
 end
 local keys = open_index(string.sub(stored_head or '', HEAD_BYTES + 1), KEYS[5] ~= head_key and KEYS[5] or nil)
 -- Another caller may know a later epoch.
@@ -85,15 +84,11 @@ if is_cluster and head_era and head_era ~= era and is_of_this_server(head_era)
   and tonumber(string.sub(head_era, 17), 16) > tonumber(string.sub(era, 17), 16) then
   era = head_era
 end
-if has_list == 1 and not last then
-  lost = offset
-end
 
 -- Makes every reader see a gap here.
 local has_jumped = false
 local function jump()
   offset, tag, has_jumped = math.max(offset + 1, now_us, last and last.offset + 1 or 0), spare_tag, true
-  lost = stored_head and lost or offset
 end
 
 if head_era ~= era or (last and last.offset > offset) then
@@ -103,7 +98,7 @@ end
 -- The extra day lets reads renew the head once a day only.
 local head_life_ms = math.max(age_ms, 7 * DAY_MS)
 local function write_head()
-  local head = struct.pack(HEAD, offset, tag, lost, length > 0 and 1 or 0, era)
+  local head = struct.pack(HEAD, offset, tag, era)
   call('SET', head_key, head .. index_bytes(keys), 'PX', integer(head_life_ms + DAY_MS))
   growth = growth + (stored_head and 0 or KEY_BYTES + #head_key + HEAD_BYTES)
 end

@@ -102,10 +102,6 @@ export interface components {
             until: string | null;
             user: string;
         };
-        BatchAnswer: {
-            results: components["schemas"]["OpAnswer"][];
-            revision: number;
-        };
         CallResponse: {
             connection: string;
             error?: components["schemas"]["HandlerError"];
@@ -563,14 +559,6 @@ export interface components {
             connection: string;
             reason?: string;
         };
-        RenewAnswer: {
-            draining?: boolean;
-            lease_ms: number;
-            release: string[];
-            requests: components["schemas"]["ReleaseRequest"][];
-            revision: number;
-            serve_ms: number;
-        };
         Rights: {
             key: components["schemas"]["KeyDetails"] | null;
             keys: components["schemas"]["KeyUse"];
@@ -641,14 +629,6 @@ export interface components {
             window_ms: number;
         };
         ServerState: "serving" | "stalled" | "silent" | "detached" | "unknown";
-        SessionBody: {
-            epoch: number;
-            lease_ms: number;
-            renew_every_ms: number;
-            serve_ms: number;
-            session: string;
-            warning?: string;
-        };
         SessionMemberRules: {
             topics?: string[];
             version: number;
@@ -877,7 +857,6 @@ export type AuditList = components['schemas']['AuditList'];
 export type BanAnswer = components['schemas']['BanAnswer'];
 export type BanList = components['schemas']['BanList'];
 export type BannedBody = components['schemas']['BannedBody'];
-export type BatchAnswer = components['schemas']['BatchAnswer'];
 export type CallResponse = components['schemas']['CallResponse'];
 export type Cluster = components['schemas']['Cluster'];
 export type ConnectionBody = components['schemas']['ConnectionBody'];
@@ -946,7 +925,6 @@ export type ReconnectBackoff = components['schemas']['ReconnectBackoff'];
 export type RefusedClients = components['schemas']['RefusedClients'];
 export type RefusedStream = components['schemas']['RefusedStream'];
 export type ReleaseRequest = components['schemas']['ReleaseRequest'];
-export type RenewAnswer = components['schemas']['RenewAnswer'];
 export type Rights = components['schemas']['Rights'];
 export type RuleTopics = components['schemas']['RuleTopics'];
 export type Server = components['schemas']['Server'];
@@ -956,7 +934,6 @@ export type ServerEndCounts = components['schemas']['ServerEndCounts'];
 export type ServerFinding = components['schemas']['ServerFinding'];
 export type ServerList = components['schemas']['ServerList'];
 export type ServerState = components['schemas']['ServerState'];
-export type SessionBody = components['schemas']['SessionBody'];
 export type SessionMemberRules = components['schemas']['SessionMemberRules'];
 export type SnapshotTaken = components['schemas']['SnapshotTaken'];
 export type StalledPart = components['schemas']['StalledPart'];

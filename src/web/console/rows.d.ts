@@ -26,9 +26,6 @@ export interface Gateway extends Api.Gateway {
   lostAt?: string;
 }
 
-/** History of a user. A directory node of an earlier release sends only the events. */
-export type UserHistory = Pick<Api.HistoryBody, 'events'> & Partial<Api.HistoryBody>;
-
 /** Body of the error of a call, which a proxy may have written. */
 export interface CallRefusal extends Partial<Api.ErrorBody> {
   reason?: string;

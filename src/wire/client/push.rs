@@ -10,7 +10,6 @@ use smallvec::SmallVec;
 use switchboard_directory::{Revision, scope};
 
 use crate::delivery::{Message, Order, Payload};
-use crate::legacy::TailText;
 use crate::receipt::Ack;
 use crate::stored::Link;
 
@@ -18,17 +17,14 @@ use crate::stored::Link;
 pub const DROPPED_EVENT: &str = "switchboard.dropped";
 
 /// Shared part of a push, encoded once for all receivers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "TailText")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PushTail {
     text: Box<str>,
     /// Position in the text where the id ends.
     id_end: u16,
     /// Set for a broadcast: revision that its sender knew.
     resolved: Option<Revision>,
-    #[serde(skip)]
-    pub(crate) fields: TailFields,
-    #[serde(skip)]
+    fields: TailFields,
     charge: Charge,
 }
 
@@ -62,19 +58,19 @@ impl Drop for Charge {
 /// Facts about a message that a gateway needs as values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct TailFields {
-    pub(crate) topic: Option<Arc<str>>,
-    pub(crate) event: Option<Arc<str>>,
+struct TailFields {
+    topic: Option<Arc<str>>,
+    event: Option<Arc<str>>,
     /// Absent in the first attempt.
-    pub(crate) attempt: Option<u32>,
-    pub(crate) is_keyed: bool,
-    pub(crate) link: Option<Link>,
+    attempt: Option<u32>,
+    is_keyed: bool,
+    link: Option<Link>,
     /// Such a message never enters a replay buffer, and so never travels as a tail.
     #[serde(skip)]
-    pub(crate) is_volatile: bool,
+    is_volatile: bool,
     /// Only the gateway that got the message from its sender needs this.
     #[serde(skip)]
-    pub(crate) order: Option<Order>,
+    order: Option<Order>,
 }
 
 impl TailFields {
@@ -118,7 +114,6 @@ const NAME_BYTES_MAX: usize = 128;
 
 impl PushTail {
     /// Encodes the part of a message that all of its receivers share.
-    #[doc(hidden)]
     pub fn of(message: &Message) -> Self {
         // A push to all clients of an app has only the scope of that app as its topic.
         let bare = |topic: &Arc<str>| match scope::bare(topic) {
@@ -156,13 +151,11 @@ impl PushTail {
     }
 
     /// Place of the message among those of its sender, if it has one.
-    #[doc(hidden)]
     pub fn order(&self) -> Option<Order> {
         self.fields.order
     }
 
     /// Encodes the fields of a call.
-    #[doc(hidden)]
     pub fn of_call(message: &Message) -> Self {
         let fields = TailFields {
             event: message.event.clone(),
@@ -177,7 +170,7 @@ impl PushTail {
     }
 
     /// Encodes a message. The parts of `data` are its last fields.
-    pub(crate) fn encode(id: &str, fields: TailFields, ack: bool, data: &[&str]) -> Self {
+    fn encode(id: &str, fields: TailFields, ack: bool, data: &[&str]) -> Self {
         let mut head = Head::new();
         field(&mut head, "id", id);
         // An id that is longer than any generated one is not compared.
@@ -207,7 +200,7 @@ impl PushTail {
         Self::from_parts(text.into(), id_end, None, fields)
     }
 
-    pub(crate) fn from_parts(
+    fn from_parts(
         text: Box<str>,
         id_end: u16,
         resolved: Option<Revision>,
@@ -252,7 +245,6 @@ impl PushTail {
     }
 
     /// Topic and link of a stored message. Without a topic, the message is from an inbox.
-    #[doc(hidden)]
     pub fn stored(&self) -> Option<(Option<&str>, Link)> {
         if self.is_notice() {
             return None;
@@ -263,19 +255,16 @@ impl PushTail {
     }
 
     /// Link of a stored message, or of the one that this message replaces.
-    #[doc(hidden)]
     pub fn link(&self) -> Option<Link> {
         self.fields.link
     }
 
     /// Whether the id stands for an idempotency key.
-    #[doc(hidden)]
     pub fn is_keyed(&self) -> bool {
         self.fields.is_keyed
     }
 
     /// Whether the frame asks its client for an acknowledgement.
-    #[doc(hidden)]
     pub fn asks_for_ack(&self) -> bool {
         // The quotes of names are escaped, so only the data could contain these texts, too.
         self.text
@@ -284,7 +273,6 @@ impl PushTail {
     }
 
     /// Whether the message is dropped for a client that is away or behind.
-    #[doc(hidden)]
     #[inline]
     pub fn is_volatile(&self) -> bool {
         self.fields.is_volatile
@@ -308,7 +296,6 @@ impl PushTail {
     }
 
     /// Adds the bytes that no single client owns to a counter, once, for the life of this value.
-    #[doc(hidden)]
     pub fn charge(&self, counter: &Arc<AtomicI64>) {
         self.charge.0.get_or_init(|| {
             let bytes = i64::try_from(self.bytes() - self.own_bytes()).unwrap_or_default();
@@ -410,7 +397,6 @@ pub fn push_frame(seq: u64, granted: u64, tail: &PushTail) -> (PushHead, &str) {
 }
 
 /// Like [`push_frame`], for a call. A call has no place in the sequence of pushes.
-#[doc(hidden)]
 pub fn call_frame(granted: u64, tail: &PushTail) -> (PushHead, &str) {
     (PushHead::new(&["{\"type\":\"call\""], granted), &tail.text)
 }

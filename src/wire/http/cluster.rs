@@ -22,30 +22,16 @@ pub struct Gateway {
     /// Remaining time of the lease, in ms; null if the leader was not reached.
     pub lease_remaining_ms: Option<u64>,
     /// Length of the lease, in ms. A healthy gateway renews it after a fifth of that time.
-    #[serde(default)]
     pub lease_ms: u32,
     /// Address of the HTTP API, if configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api: Option<String>,
+    /// Gateway that carries the session stream of this process, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub carrier: Option<String>,
 }
 
 /// Answer to `GET /v1/gateways`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(
-    feature = "schema",
-    derive(schemars::JsonSchema),
-    schemars(rename = "Gateways")
-)]
-pub struct GatewayList {
-    /// Gateways with a live session.
-    #[serde(flatten)]
-    pub list: Gateways,
-    /// Names of the drained gateways without a session. They accept no clients when they return.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub drained_absent: Vec<String>,
-}
-
-/// Live gateways in the answer to `GET /v1/gateways`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Gateways {
@@ -55,6 +41,9 @@ pub struct Gateways {
     pub backoff: ReconnectBackoff,
     /// Revision that the answer shows.
     pub revision: u64,
+    /// Names of the drained gateways without a session. They accept no clients when they return.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drained_absent: Vec<String>,
 }
 
 /// Delays for clients that reconnect after a failure.
@@ -72,23 +61,6 @@ pub struct ReconnectBackoff {
 }
 
 /// Answer to `GET /v1/cluster`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(
-    feature = "schema",
-    derive(schemars::JsonSchema),
-    schemars(rename = "Cluster")
-)]
-pub struct ClusterReport {
-    /// Members and leader.
-    #[serde(flatten)]
-    pub group: Cluster,
-    /// Ids of the members that are known to load their state. Such a voter counts for the majority,
-    /// but serves no request and can't lead.
-    #[serde(default)]
-    pub loading: Vec<u64>,
-}
-
-/// Members and leader in the answer to `GET /v1/cluster`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Cluster {
@@ -108,18 +80,19 @@ pub struct Cluster {
     pub committed: u64,
     /// Unique id of the cluster, 16 hexadecimal digits: drawn when the cluster was founded or
     /// restored, independent of its name. Null until it is known.
-    #[serde(default)]
     pub cluster_id: Option<String>,
     /// Number of voters that have to answer for any decision.
-    #[serde(default)]
     pub quorum: u64,
     /// Whether a change of the voters is not complete. Until then every decision needs a majority
     /// of the old voters and one of the new ones.
-    #[serde(default)]
     pub changing: bool,
+    /// Ids of the members that are known to load their state. Such a voter counts for the majority,
+    /// but serves no request and can't lead.
+    pub loading: Vec<u64>,
 }
 
 /// A directory node.
+// Also a part of the positional frame `RaftGroup`, so a further field changes the protocol.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Member {
@@ -139,10 +112,8 @@ pub struct Member {
     /// Revision that the node has applied, if known.
     pub applied: Option<u64>,
     /// Free bytes in its data directory, if they are too few for new entries.
-    #[serde(default)]
     pub short_of_space: Option<u64>,
     /// Number of log entries that the node lacks according to the leader, if known.
-    #[serde(default)]
     pub lag: Option<u64>,
 }
 
@@ -234,7 +205,6 @@ pub struct Info {
     /// Name of the cluster.
     pub cluster: String,
     /// Unique id of the cluster, as in [`Cluster`].
-    #[serde(default)]
     pub cluster_id: Option<String>,
     /// Version of the program.
     pub version: String,

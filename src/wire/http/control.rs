@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
+#[non_exhaustive]
 pub struct DisconnectBody {
     /// Close code, 4000 to 4999; default 4003.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -25,8 +26,9 @@ pub struct DisconnectBody {
 }
 
 /// Answer to `POST /v1/users/{user}/disconnect`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct DisconnectAnswer {
     /// Number of connections that gateways are asked to close.
     pub disconnected: u64,
@@ -37,8 +39,9 @@ pub struct DisconnectAnswer {
 }
 
 /// Answer to `PUT /v1/connections/{id}/meta`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct MetaAnswer {
     /// New version of the metadata.
     pub meta_version: u32,

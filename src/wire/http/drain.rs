@@ -45,19 +45,6 @@ pub struct DrainAnswer {
     pub plan: DrainBody,
     /// Revision since which the gateway is drained.
     pub revision: u64,
-}
-
-/// Answer to `POST /v1/gateways/{id}/drain`, with the session streams of the gateway.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(
-    feature = "schema",
-    derive(schemars::JsonSchema),
-    schemars(rename = "DrainAnswer")
-)]
-pub struct DrainReport {
-    /// Gateway, clients and plan.
-    #[serde(flatten)]
-    pub drain: DrainAnswer,
     /// Number of servers that the gateway carries, if this process knows it.
     pub streams: Option<u64>,
 }

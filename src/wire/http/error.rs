@@ -6,6 +6,7 @@ use serde_json::{Map, Value};
 /// Body of every response without success.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct ErrorBody {
     /// Description of the error.
     pub error: ErrorDetail,
@@ -14,9 +15,19 @@ pub struct ErrorBody {
     pub more: Map<String, Value>,
 }
 
+impl From<ErrorDetail> for ErrorBody {
+    fn from(error: ErrorDetail) -> Self {
+        Self {
+            error,
+            more: Map::new(),
+        }
+    }
+}
+
 /// Description of an error.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct ErrorDetail {
     /// Error code for programs.
     pub code: ErrorCode,
@@ -35,9 +46,24 @@ pub struct ErrorDetail {
     pub owner: Option<Box<OwnerBody>>,
 }
 
+impl ErrorDetail {
+    /// Creates an error that is not temporary.
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            message: message.into(),
+            temporary: false,
+            applied: None,
+            leader: None,
+            owner: None,
+        }
+    }
+}
+
 /// Owner of an exclusive connection.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct OwnerBody {
     /// Id of the connection.
     pub connection: String,
@@ -50,12 +76,16 @@ pub struct OwnerBody {
     /// Whether lookups show the connection. If not, its claim will soon be released, or go to a
     /// connection that already waits for it.
     pub live: bool,
+    /// URL at which clients connect to its gateway, if the session has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
 }
 
 /// Error codes for programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum ErrorCode {
     /// The request is invalid.
     BadRequest,
@@ -91,10 +121,33 @@ pub enum ErrorCode {
     MethodNotAllowed,
 }
 
+impl ErrorCode {
+    /// Usual HTTP status of an error with this code.
+    #[must_use]
+    pub fn status(self) -> u16 {
+        match self {
+            Self::BadRequest => 400,
+            Self::Unauthorized => 401,
+            Self::Forbidden => 403,
+            Self::NotFound | Self::Offline => 404,
+            Self::MethodNotAllowed => 405,
+            Self::Conflict | Self::ConnectionLimit => 409,
+            Self::Compacted | Self::Gone => 410,
+            Self::Fenced => 412,
+            Self::TooLarge => 413,
+            Self::RateLimited => 429,
+            Self::NotImplemented => 501,
+            Self::Unavailable => 503,
+            Self::Timeout => 504,
+        }
+    }
+}
+
 /// Whether a failed write took effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum Applied {
     /// The write did not take effect. It is safe to repeat it.
     No,

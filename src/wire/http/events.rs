@@ -1,8 +1,10 @@
 //! Changes of the directory, as watches, histories and webhooks show them.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use switchboard_directory::{Epoch, Reason, Revision};
+
+use super::{BannedBody, LastEnd, LogoutAnswer, ServerEndCause};
 
 /// Change of the directory. Fields that its type does not have are omitted.
 #[derive(Debug, Serialize)]
@@ -56,4 +58,34 @@ pub struct EventLine<'a> {
     /// Mark to resume after, in a watch with a grace period.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mark: Option<&'a str>,
+    /// In the `gateway.down` of a server: `closed`, `crashed`, `cut_off` or `key_revoked`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+    pub cause: Option<ServerEndCause>,
+}
+
+/// Answer to `GET /v1/users/{user}/history`, with the reasons for which the user may be offline.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct HistoryBody {
+    /// Events of the user in the format of a watch, the oldest first.
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<EventLine<'static>>"))]
+    pub events: Vec<Box<RawValue>>,
+    /// The list has all events after this revision, and none up to it.
+    pub oldest_revision: u64,
+    /// Ban, logout and last end.
+    #[serde(flatten)]
+    pub causes: OfflineCauses,
+}
+
+/// Reasons for which a user may be offline.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct OfflineCauses {
+    /// Current ban of the user. Its reason is null unless the key has the role `control`.
+    pub ban: Option<BannedBody>,
+    /// Current revocation of the user's tokens.
+    pub logout: Option<LogoutAnswer>,
+    /// Latest end of a connection of the user, if it is still retained.
+    pub last_end: Option<LastEnd>,
 }

@@ -8,6 +8,7 @@ use serde_json::value::RawValue;
 /// State of a user.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct UserBody {
     /// Requested user.
     pub user: String,
@@ -20,57 +21,6 @@ pub struct UserBody {
     /// Revision that the answer shows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-}
-
-/// Answer to `GET /v1/users/{user}/history`: the retained events of a user.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct HistoryBody {
-    /// Events of the user in the format of a watch, the oldest first.
-    #[cfg_attr(
-        all(feature = "schema", feature = "directory"),
-        schemars(with = "Vec<super::EventLine<'static>>")
-    )]
-    pub events: Vec<Box<RawValue>>,
-    /// The list has all events after this revision, and none up to it.
-    pub oldest_revision: u64,
-}
-
-/// Answer to `GET /v1/users/{user}/history`, with the reasons for which the user may be offline.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[cfg_attr(
-    feature = "schema",
-    derive(schemars::JsonSchema),
-    schemars(rename = "HistoryBody")
-)]
-pub struct HistoryReport {
-    /// Events of the user in the format of a watch, the oldest first.
-    #[cfg_attr(
-        all(feature = "schema", feature = "directory"),
-        schemars(with = "Vec<super::EventLine<'static>>")
-    )]
-    pub events: Vec<Box<RawValue>>,
-    /// The list has all events after this revision, and none up to it.
-    pub oldest_revision: u64,
-    /// Current ban of the user. Its reason is null unless the key has the role `control`.
-    pub ban: Option<super::BannedBody>,
-    /// Current revocation of the user's tokens.
-    pub logout: Option<super::LogoutAnswer>,
-    /// Latest end of a connection of the user, if it is still retained.
-    pub last_end: Option<LastEnd>,
-}
-
-/// Fields of a [`HistoryReport`] beside its events. All are required, so the answer of a release
-/// that does not know them is not taken for one without a ban.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[doc(hidden)]
-pub struct OfflineCauses {
-    #[serde(deserialize_with = "Option::deserialize")]
-    pub ban: Option<super::BannedBody>,
-    #[serde(deserialize_with = "Option::deserialize")]
-    pub logout: Option<super::LogoutAnswer>,
-    #[serde(deserialize_with = "Option::deserialize")]
-    pub last_end: Option<LastEnd>,
 }
 
 /// End of a connection, with its cause.
@@ -95,8 +45,9 @@ pub struct LastEnd {
 }
 
 /// A connection.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct ConnectionBody {
     /// Id of the connection.
     pub id: String,
@@ -140,8 +91,9 @@ pub struct UsersBody {
 }
 
 /// Page of connections.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct ConnectionList {
     /// Connections, ordered by id.
     pub connections: Vec<ConnectionBody>,

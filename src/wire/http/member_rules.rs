@@ -14,8 +14,9 @@ pub struct MemberRuleBody {
 }
 
 /// Member rule.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct MemberRuleInfo {
     /// Name of the rule.
     pub name: String,
@@ -36,8 +37,9 @@ pub struct MemberRuleList {
 }
 
 /// Answer to `GET /v1/topics/{topic}/users`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct TopicUsers {
     /// Requested topic.
     pub topic: String,

@@ -5,8 +5,9 @@ use serde::{Deserialize, Serialize};
 use crate::raw_value::RawValueEq;
 
 /// Part of the stored messages of a user or a topic.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct MessagePage {
     /// Messages, oldest first.
     pub messages: Vec<StoredMessageBody>,
@@ -19,8 +20,9 @@ pub struct MessagePage {
 }
 
 /// Stored message.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct StoredMessageBody {
     /// Id of the message, as clients see it.
     pub id: String,

@@ -1,6 +1,7 @@
-//! Bodies of the HTTP API, version 1, for programs in Rust.
-
-// Released types never change. `crate::bodies` has the further fields for the server.
+//! Bodies of the HTTP API, version 1.
+//!
+//! The SDK exports some of them. These are `#[non_exhaustive]`, so that they can gain fields and
+//! variants.
 
 #[cfg(feature = "directory")]
 mod apps;
@@ -44,22 +45,19 @@ pub use apps::{AppBody, AppDetails, AppId, AppList, AppWebhookBody, RotateBody};
 pub use audit::{AuditEntry, AuditList};
 pub use call::{CallBody, CallResponse, HandlerError};
 pub use cluster::{
-    AddMemberBody, Cluster, ClusterReport, Gateway, GatewayList, Gateways, Info, LeaderAnswer,
-    Member, MemberAnswer, MemberRemoved, MemberRole, ReconnectBackoff, TransferLeaderBody,
+    AddMemberBody, Cluster, Gateway, Gateways, Info, LeaderAnswer, Member, MemberAnswer,
+    MemberRemoved, MemberRole, ReconnectBackoff, TransferLeaderBody,
 };
 pub use control::{
     BanAnswer, BanBody, BanList, BannedBody, DisconnectAnswer, DisconnectBody, MetaAnswer,
 };
-pub use drain::{DrainAnswer, DrainBody, DrainReport};
+pub use drain::{DrainAnswer, DrainBody};
 pub use error::{Applied, ErrorBody, ErrorCode, ErrorDetail, OwnerBody};
 #[cfg(feature = "directory")]
-pub use events::EventLine;
+pub use events::{EventLine, HistoryBody, OfflineCauses};
 pub use keys::{KeyBody, KeyCreated, KeyDetails, KeyList};
 pub use logout::{LogoutAnswer, LogoutBody};
-pub use lookup::{
-    ConnectionBody, ConnectionList, HistoryBody, HistoryReport, LastEnd, OfflineCauses, Stats,
-    UserBody, UsersBody, UsersQuery,
-};
+pub use lookup::{ConnectionBody, ConnectionList, LastEnd, Stats, UserBody, UsersBody, UsersQuery};
 pub use member_rules::{MemberRuleBody, MemberRuleInfo, MemberRuleList, RuleTopics, TopicUsers};
 pub use message_backup::MessagesRestored;
 pub use message_rules::{
@@ -73,21 +71,16 @@ pub use messages::{
 pub use push::{
     PushAnswer, PushBatchAnswer, PushOutcome, PushResult, PushTarget, UserPushed, UsersPushAnswer,
 };
-pub use push_bodies::{PushBatch, PushBody, PushItem, UsersPushBody, storing};
+pub use push_bodies::{PushBody, UsersPushBody};
 pub use push_stats::{FailingGateway, OutageCause, PushCounts, PushOutage, PushResults, PushStats};
 pub use servers::{
     EndedServer, FindingLevel, RefusedStream, SERVER_HEADER, Server, ServerApplication,
     ServerEndCause, ServerEndCounts, ServerFinding, ServerList, ServerState, StreamRefusalCause,
 };
-pub use sessions::{
-    BatchAnswer, DeliverAnswer, DeliverBody, DeliverManyAnswer, DeliverResult, EndSessionBody,
-    OpAnswer, OpenSessionBody, ReleaseBody, ReleaseRequest, RenewAnswer, RenewBody, SessionBody,
-};
-#[cfg(feature = "directory")]
-pub use sessions::{BatchBody, OpBody};
+pub use sessions::{EndSessionBody, OpAnswer, ReleaseBody, ReleaseRequest};
 pub use state::{INVARIANTS_HOLD, SnapshotTaken, StateHash, cluster_id, hex};
 #[cfg(feature = "directory")]
-pub use sync::{SyncAnswer, SyncBody};
+pub use sync::{SessionMemberRules, SyncAnswer};
 pub use tenancy::{APP_HEADER, InApp};
 pub use topics::{
     SubscribeAnswer, SubscribeBody, SubscribeRefused, TopicBody, TopicCount, TopicList,
@@ -105,4 +98,8 @@ pub use webhooks::{
 /// Deserializes an optional field whose `null` is a value like any other.
 fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Box::<RawValue>::deserialize(from).map(Some)
+}
+
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::ErrorBody;
+use super::{ErrorBody, is_zero};
 use crate::raw_value::RawValueEq;
-use crate::receipt::TargetStatus;
+use crate::receipt::{ReplyError, TargetStatus};
 
 /// Answer to `POST /v1/users:push`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct UsersPushAnswer {
     /// Id of the message.
     pub id: String,
@@ -21,11 +22,15 @@ pub struct UsersPushAnswer {
     pub results: Vec<UserPushed>,
     /// Minimum revision that the results show.
     pub revision: u64,
+    /// `true` if no majority has confirmed the view: the push may have missed new clients.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stale: bool,
 }
 
 /// Result of a push for one of many users.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct UserPushed {
     /// The user.
     pub user: String,
@@ -44,6 +49,15 @@ pub struct UserPushed {
     /// With `offline`: revision at which this is exact.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of_revision: Option<u64>,
+    /// Number of connections that have acknowledged the message, and whose reply is lacking.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub reply_errors: u64,
+    /// Position of a stored message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<String>,
+    /// With `position`: whether nobody is connected, which is exact. Absent if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offline: Option<bool>,
 }
 
 /// Answer to `POST /v1/push:batch`.
@@ -52,6 +66,9 @@ pub struct UserPushed {
 pub struct PushBatchAnswer {
     /// One answer or error for each push, in order.
     pub results: Vec<PushResult>,
+    /// `true` if no majority has confirmed the view: the push may have missed new clients.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stale: bool,
 }
 
 /// Result of one push of a batch.
@@ -68,6 +85,7 @@ pub enum PushResult {
 /// Answer to a push.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct PushAnswer {
     /// Id of the message.
     pub id: String,
@@ -87,6 +105,18 @@ pub struct PushAnswer {
     /// For a broadcast: gateways that did not answer. Each counts as one failed connection.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unanswered: Vec<String>,
+    /// Number of connections that have acknowledged the message, and whose reply is lacking.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub reply_errors: u64,
+    /// Position of a stored message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<String>,
+    /// With `position`: whether nobody is connected, which is exact. Absent if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offline: Option<bool>,
+    /// `true` if no majority has confirmed the view: the push may have missed new clients.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stale: bool,
 }
 
 impl PushAnswer {
@@ -106,14 +136,11 @@ impl PushAnswer {
     }
 }
 
-fn is_zero(count: &u64) -> bool {
-    *count == 0
-}
-
 /// Result of a push in one word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum PushOutcome {
     /// All connections got the message.
     Delivered,
@@ -125,9 +152,23 @@ pub enum PushOutcome {
     Accepted,
 }
 
+impl PushOutcome {
+    /// Name of the outcome in JSON.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Delivered => "delivered",
+            Self::Partial => "partial",
+            Self::Failed => "failed",
+            Self::Accepted => "accepted",
+        }
+    }
+}
+
 /// Result of a push for one connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct PushTarget {
     /// Id of the connection.
     pub connection: String,
@@ -140,4 +181,7 @@ pub struct PushTarget {
     /// Answer of the client, any JSON; only with `ack` `client`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reply: Option<RawValueEq>,
+    /// With the status `acked`: reason why the reply of the client is lacking.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reply_error: Option<ReplyError>,
 }

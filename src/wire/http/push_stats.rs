@@ -17,11 +17,9 @@ pub struct PushResults {
     #[serde(flatten)]
     pub stats: PushStats,
     /// Causes of the `unavailable` pushes: the latest of each kind at each process, the newest
-    /// first. Processes of 0.3.0 report none.
-    #[serde(default)]
+    /// first.
     pub outages: Vec<PushOutage>,
     /// Names of the custom gateways that have the same `deliver_url` as another one.
-    #[serde(default)]
     pub shared_deliver_url: Vec<String>,
 }
 
@@ -63,7 +61,7 @@ pub struct PushStats {
     /// Names of the custom gateways without a `deliver_url`.
     pub without_deliver_url: Vec<String>,
     /// Processes whose pushes are missing here, such as `node 2` or `gateway gw-1`. They did not
-    /// answer, or run an earlier release.
+    /// answer.
     pub unknown: Vec<String>,
 }
 

@@ -274,7 +274,6 @@ pub struct RefusedStream {
     /// Name of the machine, as the caller gives it.
     pub host: Option<String>,
     /// IDs of the processes that were refused last.
-    #[serde(default)]
     pub pids: Vec<u64>,
     /// IP address of the caller.
     pub remote: String,
@@ -287,7 +286,6 @@ pub struct RefusedStream {
     /// Time since the latest one, in ms.
     pub age_ms: u64,
     /// Time for which the refusals had then followed each other without a pause, in ms.
-    #[serde(default)]
     pub lasting_ms: u64,
     /// Message of the latest one.
     pub message: String,

@@ -1,41 +1,9 @@
-//! Body of the one request that keeps a custom gateway in the directory.
+//! Answer to the one request that keeps a custom gateway in the directory.
 
 use serde::{Deserialize, Serialize};
-use switchboard_directory::{Revision, Serial};
+use switchboard_directory::Revision;
 
-use super::sessions::default_lease_ms;
-use super::{ErrorDetail, OpAnswer, OpBody, ReleaseRequest};
-
-/// Body of `POST /v1/sessions:sync`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct SyncBody {
-    /// Name of the gateway.
-    pub gateway: String,
-    /// Random identity of the process.
-    pub nonce: String,
-    /// Session in the latest answer; left out before the first one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub session: Option<String>,
-    /// Operations on connections of this session, in order.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub ops: Vec<OpBody>,
-    /// Number of the operations as a batch of the session, from 1 without gaps.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub seq: Option<u64>,
-    /// Serials of connections that wait for a grant.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub pending: Vec<Serial>,
-    /// WebSocket URL for clients. This and the fields below apply to a new session.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub url: Option<String>,
-    /// URL that takes pushes by HTTP.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub deliver_url: Option<String>,
-    /// Length of the lease, in ms.
-    #[serde(default = "default_lease_ms")]
-    pub lease_ms: u32,
-}
+use super::{ErrorDetail, OpAnswer, ReleaseRequest};
 
 /// Answer to `POST /v1/sessions:sync`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -62,6 +30,23 @@ pub struct SyncAnswer {
     /// Whether the gateway is drained: it should accept no clients, and move its own to other
     /// gateways.
     pub draining: bool,
-    /// Revision of this answer.
+    /// Revision at which the operations were applied. Without results, that of the renewal.
     pub revision: Revision,
+    /// Member rules, if the app has or had any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member_rules: Option<SessionMemberRules>,
+    /// Says that another live session has the `deliver_url` of this new one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
+/// Member rules, as a gateway needs them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SessionMemberRules {
+    /// Revision of the latest change of the rules.
+    pub version: Revision,
+    /// Patterns of all rules. Only for a new session, and on request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topics: Option<Vec<String>>,
 }

@@ -1,5 +1,7 @@
 //! Requests of a gateway to the upstream and the authorization service, with their answers.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use switchboard_directory::Reason;
@@ -147,6 +149,12 @@ pub struct AdmissionBody<'a> {
     /// For a connected client that sends a newer token: id of its connection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connection: Option<&'a str>,
+    /// Headers of the upgrade that the operator has named.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: &'a BTreeMap<String, String>,
+    /// Query parameters of the upgrade that the operator has named.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub query: &'a BTreeMap<String, String>,
 }
 
 /// Answer of an upstream that accepts a request. All fields are optional.

@@ -1,15 +1,23 @@
 //! Bodies about webhooks.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-/// Body of `POST /v1/webhooks`. It contains a secret, so it does not implement `Debug`.
+use super::is_zero;
+
+/// Body of `POST /v1/webhooks`.
+// No `Debug`, because of the secret.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WebhookBody {
     /// URL that gets the changes.
     pub url: String,
-    /// Only these types of events; empty: all.
+    /// Headers of the requests. Answers hide them, like a password of the URL.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
+    /// Only these types of events; empty: all except those about members.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub types: Vec<String>,
     /// Only events of this user.
@@ -26,25 +34,34 @@ pub struct WebhookBody {
     pub secret: Option<String>,
 }
 
-#[expect(
-    clippy::trivially_copy_pass_by_ref,
-    reason = "serde hands references over"
-)]
-fn is_zero(number: &u32) -> bool {
-    *number == 0
-}
-
 /// Answer to `POST /v1/webhooks`. It may contain a secret, too.
 #[derive(Clone, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WebhookAnswer {
     /// Id of the webhook.
     pub id: String,
-    /// Webhook as requested. It contains the secret only if that was generated, and never again.
-    #[serde(flatten)]
-    pub webhook: WebhookBody,
+    /// URL that gets the changes.
+    pub url: String,
+    /// Only these types of events; empty: all except those about members.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub types: Vec<String>,
+    /// Only events of this user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Only events of users whose id starts with this prefix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
+    /// Time that a user has to stay offline before the webhook gets `user.offline`, in ms.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub offline_after_ms: u32,
+    /// Secret that signs the requests, if it was generated. No later answer has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
     /// Revision after which changes are delivered.
     pub revision: u64,
+    /// Fields and filters of the request that have no effect. Left out if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Webhook with its progress.

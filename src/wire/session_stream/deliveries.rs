@@ -8,9 +8,6 @@ use serde_json::value::RawValue;
 use super::{is_default, present};
 use crate::receipt::Ack;
 
-/// Start of the id of a keyed message in version 1.
-const KEYED_PREFIX: &str = "m-k-";
-
 /// Kind of a delivery. That of a push is the field with its receivers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -51,7 +48,7 @@ pub struct Publisher {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Delivery<'a> {
-    /// Kind; version 1 leaves it out.
+    /// Kind. A `deliver_url` does not get it.
     #[serde(skip_serializing_if = "is_default")]
     pub kind: Option<DeliveryKind>,
     /// Whether the message may come again with the same id.
@@ -119,38 +116,9 @@ pub struct Delivery<'a> {
     /// Reason of a release, which can exceed a close frame.
     #[serde(skip_serializing)]
     pub reason: Option<String>,
-    /// Mark of a release in version 1.
-    #[serde(rename = "type", skip_serializing)]
-    pub first_version_type: Option<String>,
-    /// Call in version 1.
-    #[serde(skip_serializing)]
-    pub call: Option<Box<Self>>,
-    /// Notice in version 1.
-    #[serde(skip_serializing)]
-    pub missed: Option<Box<Self>>,
 }
 
 impl Delivery<'_> {
-    /// Kind and fields of the delivery, also of one in a form of version 1.
-    #[must_use]
-    pub fn with_kind(mut self) -> (DeliveryKind, Self) {
-        if let Some(kind) = self.kind {
-            return (kind, self);
-        }
-        if let Some(call) = self.call {
-            return (DeliveryKind::Call, *call);
-        }
-        if let Some(missed) = self.missed {
-            return (DeliveryKind::Missed, *missed);
-        }
-        if self.first_version_type.as_deref() == Some("release") {
-            return (DeliveryKind::Release, self);
-        }
-
-        self.keyed = self.id.starts_with(KEYED_PREFIX);
-        (self.kind_of_push(), self)
-    }
-
     /// Kind of a push, as its receivers show it.
     #[must_use]
     pub fn kind_of_push(&self) -> DeliveryKind {

@@ -29,7 +29,7 @@ pub use session::{
     Renewal, SocketFields, SyncRequest, default_lease_ms,
 };
 
-/// Version of the protocol. A carrier refuses the fields of later versions in an `attach`.
+/// Version of the protocol.
 pub const VERSION: u32 = 2;
 
 /// Path at which a gateway takes streams.
@@ -42,8 +42,8 @@ pub const ARRAY_BYTES_MAX: usize = 64 << 10;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "type", rename = "hello")]
 pub struct Hello {
-    /// Version of the protocol; version 1 leaves it out.
-    pub version: Option<u32>,
+    /// Version of the protocol.
+    pub version: u32,
     /// Name of the carrier.
     pub gateway: String,
     /// Interval of heartbeats, in ms.
@@ -54,14 +54,6 @@ pub struct Hello {
     pub pushes_max: usize,
     /// Largest payload of a push, in bytes.
     pub push_bytes_max: usize,
-}
-
-impl Hello {
-    /// Whether the carrier refuses the fields and operations of version 2.
-    #[must_use]
-    pub fn is_first_version(&self) -> bool {
-        self.version.is_none_or(|version| version < 2)
-    }
 }
 
 /// Type of a frame of the carrier.
@@ -109,6 +101,7 @@ pub struct CarrierFrame<'a> {
 /// Frame of the process.
 #[derive(Debug, Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
+#[expect(missing_docs, reason = "the manual describes the fields")]
 pub enum ProcessFrame<'a> {
     /// First request of a stream.
     Attach { id: u64, body: Attach },
@@ -158,7 +151,7 @@ pub struct PushRequest<'a> {
     pub idempotency_key: Cow<'a, str>,
     /// Message and options. A binary payload follows the frame instead.
     #[serde(flatten)]
-    pub push: &'a crate::http::storing::PushBody,
+    pub push: &'a crate::http::PushBody,
 }
 
 /// Splits a binary message into the JSON of its frame and the offset of its payload.
@@ -184,6 +177,8 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// Value of a field that is present, even if it is `null`.
-fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
+pub(crate) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    from: D,
+) -> Result<Option<T>, D::Error> {
     T::deserialize(from).map(Some)
 }

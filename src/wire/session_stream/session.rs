@@ -29,7 +29,7 @@ pub struct Attach {
     /// Whether the carrier may send arrays of frames.
     #[serde(default)]
     pub arrays: bool,
-    /// Whether deliveries name their kind. Since version 2, like the fields below.
+    /// Whether the process reads the `kind` of deliveries. A carrier refuses any other process.
     #[serde(default, skip_serializing_if = "is_default")]
     pub kinds: bool,
     /// An end of the TCP connection, as the process sees it.
@@ -127,6 +127,7 @@ pub enum EndReason {
 /// Operation of a batch.
 #[derive(Debug, Clone, Serialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
+#[expect(missing_docs, reason = "the manual describes the fields")]
 pub enum Operation {
     /// New connection. `since` is the grant of its socket in an earlier session.
     Register {
@@ -142,6 +143,13 @@ pub enum Operation {
         serial: u64,
         #[serde(skip_serializing_if = "Option::is_none")]
         reason: Option<EndReason>,
+    },
+    /// New metadata of a connection, if the present one has the version `if_version`.
+    Meta {
+        serial: u64,
+        meta: Box<RawValue>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        if_version: Option<u32>,
     },
     /// First subscriber of a topic. With one topic, a refusal concerns no other.
     Join { topics: [Arc<str>; 1] },
@@ -188,6 +196,8 @@ pub struct OperationResult {
     /// Whether a connection waits for the release of another one.
     #[serde(default)]
     pub pending: bool,
+    /// Version of the metadata after its change.
+    pub meta_version: Option<u32>,
     /// Reason for a refusal.
     pub error: Option<Failure>,
 }

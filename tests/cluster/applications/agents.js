@@ -6,7 +6,8 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { checkout, commandsOf, lineOf, run, settings, startCluster, terminal } from './guide.js';
 
-const [cluster = '', start = '', crash = '', upgrade = '', stopAgents = '', stopGateways = ''] = commandsOf('agents');
+const [cluster = '', start = '', crash = '', upgrade = '', stopAgents = '', stopGateways = ''] =
+  commandsOf('examples/agents/README.md');
 const { ready } = await startCluster('agents', cluster);
 const [node = assert.fail('no directory node')] = ready.directories;
 const variables = {

@@ -31,10 +31,10 @@ export const checkout = mkdtempSync(join(tmpdir(), 'checkout-'));
 
 /**
  * Blocks of shell commands in a guide.
- * @param {string} name
+ * @param {string} path of the guide in the project
  */
-export function commandsOf(name) {
-  const page = readFileSync(join(settings.project, `docs/guides/${name}.md`), 'utf8');
+export function commandsOf(path) {
+  const page = readFileSync(join(settings.project, path), 'utf8');
   return [...page.matchAll(/^```sh\n(.*?)^```$/gms)].map((block) => block[1] ?? '');
 }
 
@@ -69,7 +69,7 @@ export async function run(commands, variables) {
  * @param {Record<string, string>} [variables] further settings of the cluster
  */
 export async function followGuide(name, variables) {
-  const [first = '', second = '', ...more] = commandsOf(name);
+  const [first = '', second = '', ...more] = commandsOf(`examples/${name}/README.md`);
   const { dev, ready } = await startCluster(name, first, variables);
   const { gateways } = ready;
   const network = new Network();

@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { commandsOf, lineOf, processOf, startCluster, terminal } from './guide.js';
 
-const [cluster = '', start = '', view = ''] = commandsOf('members');
+const [cluster = '', start = '', view = ''] = commandsOf('docs/guides/members.md');
 const { dev, ready } = await startCluster('prices', cluster);
 const [first = assert.fail('no gateway'), second = assert.fail('no second gateway')] = ready.gateways;
 const SWITCHBOARD_API = ready.gateways.map(({ api }) => `http://${api}`).join();

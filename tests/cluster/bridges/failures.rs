@@ -227,7 +227,10 @@ async fn messages_have_an_outcome_while_redis_and_gateways_are_frozen_added_and_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bridge_repeats_nothing_when_it_takes_over_from_a_released_one() {
-    let (Some(redis), Some(released)) = (Redis::start().await, released_program("15d2877")) else {
+    let Some(redis) = Redis::start().await else {
+        return;
+    };
+    let Some(released) = released_program() else {
         return;
     };
     let mut cluster = Cluster::start(1, 1).await;

@@ -3,7 +3,6 @@
 use futures_util::future::join_all;
 use redis::{Value as Reply, cmd};
 use serde_json::json;
-use switchboard_test_kit::{RELEASES, released_program};
 
 use super::{ORDERS, Redis, expect_orders};
 use crate::harness::{Cluster, eventually};
@@ -79,20 +78,4 @@ async fn pushes_to_many_users_share_requests_and_keep_the_order_of_each() {
     let cluster = Cluster::start(1, 1).await;
     expect_all_in_order(&cluster, &redis).await;
     assert!(cluster.batches(&cluster.gateway("gw-1").api(), 200).await > 0);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bridge_pushes_singly_to_0_3_0() {
-    let Some(released) = released_program(RELEASES[2]) else {
-        return;
-    };
-    let Some(redis) = Redis::start().await else {
-        return;
-    };
-    let mut cluster = Cluster::found(1);
-    let today = std::mem::replace(&mut cluster.program, released);
-    cluster.start_all(&[], 1).await;
-    cluster.program = today;
-    expect_all_in_order(&cluster, &redis).await;
-    assert!(cluster.batches(&cluster.gateway("gw-1").api(), 400).await > 0);
 }

@@ -4,25 +4,18 @@ use axum::http::StatusCode;
 use serde_json::{Value, json};
 
 use super::LONG_MS;
-use crate::harness::Cluster;
+use crate::harness::{Cluster, CustomSession};
 use crate::service_libraries::inbox::Inbox;
 
-/// Opens a session with a connection of carl. Returns its path, and the result of the registration.
-async fn register(cluster: &Cluster, inbox: &Inbox) -> (String, Value) {
-    let (api, session) = (
-        cluster.node(1).api(),
-        json!({ "gateway": "custom", "lease_ms": 60_000, "deliver_url": inbox.url }),
-    );
-    let session = cluster.http.post(&api, "/v1/sessions", session).await.body["session"].take();
-    let path = format!("/v1/sessions/{}", session.as_str().unwrap());
-    let ops = json!({ "ops": [{ "op": "register", "serial": 1, "user": "carl" }] });
-    let result = cluster
-        .http
-        .post(&api, &format!("{path}/batch"), ops)
-        .await
-        .body["results"][0]
-        .take();
-    (path, result)
+/// Opens a session with a connection of carl. Returns it with the result of the registration.
+async fn register(cluster: &Cluster, inbox: &Inbox) -> (CustomSession, Value) {
+    let api = cluster.node(1).api();
+    let open = json!({ "gateway": "custom", "deliver_url": inbox.url });
+    let session = cluster.http.open_session(&api, open).await;
+
+    let ops = json!([{ "op": "register", "serial": 1, "user": "carl" }]);
+    let result = session.apply(&api, ops).await["results"][0].take();
+    (session, result)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -81,17 +74,14 @@ async fn a_call_ends_with_the_connection_or_the_session_of_a_silent_custom_gatew
     let call = cluster.call_at_node("users/carl", json!({}));
     let _first = inbox.next().await;
     let ops = json!([{ "op": "unregister", "serial": 1 }, { "op": "register", "serial": 2, "user": "carl" }]);
-    cluster
-        .http
-        .post(&api, &format!("{session}/batch"), json!({ "ops": ops }))
-        .await;
+    session.apply(&api, ops).await;
     assert_eq!(call.verdict().await, "504 unknown disconnected");
 
     let call = cluster.call_at_node("users/carl", json!({}));
     let _second = inbox.next().await;
     cluster
         .http
-        .send(axum::http::Method::DELETE, &api, &session, &[], None)
+        .send(axum::http::Method::DELETE, &api, &session.path(), &[], None)
         .await
         .unwrap();
     assert_eq!(call.verdict().await, "504 unknown gateway_lost");

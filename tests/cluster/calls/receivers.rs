@@ -1,9 +1,7 @@
 //! Choice of the one receiver, and the wait for it.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
-use switchboard_test_kit::{PusherApp, PusherSocket, RELEASES, released_program};
+use switchboard_test_kit::{PusherApp, PusherSocket, released_program};
 
 use super::{LONG_MS, OpenCall, echo, expect_nothing_else, start};
 use crate::harness::{Cluster, GoimClient, eventually};
@@ -196,14 +194,8 @@ async fn clients_of_pusher_and_goim_and_workers_refuse() {
     of_pusher.sign_in("alice").await.unwrap();
     let mut of_goim = GoimClient::tcp(gateway).await;
     of_goim.enter(r#"{"mid":7}"#).await;
-    let worker = switchboard_client::Client::new(&api)
-        .unwrap()
-        .worker("worker")
-        .lease(Duration::from_secs(60))
-        .start()
-        .await
-        .unwrap();
-    let _cart = worker.claim("cart").await.unwrap();
+    let registry = switchboard_client::Registry::new(&gateway.api()).unwrap();
+    let _cart = registry.claim("cart").await.unwrap();
     for path in ["alice/call?app=shop", "7/call", "cart/call"] {
         let refused = cluster
             .http
@@ -223,45 +215,19 @@ async fn clients_of_pusher_and_goim_and_workers_refuse() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_before_0_4_0_refuses_and_keeps_its_client() {
-    for release in &RELEASES[..3] {
-        let Some(old) = released_program(release) else {
-            return;
-        };
-        let mut cluster = Cluster::start(1, 0).await;
-        cluster.program = old;
-        cluster.start_gateway("gw-1").await;
-        cluster.wait_ready().await;
-        let mut agent = cluster.agent("gw-1", "alice").await;
-        assert_eq!(agent.greeting.get("answer_bytes_max"), None);
-        assert_eq!(
-            cluster
-                .call_at_node("users/alice", json!({}))
-                .verdict()
-                .await,
-            "409 no no_calls",
-            "{release}"
-        );
-        expect_nothing_else(&cluster, &mut agent).await;
-    }
-}
+async fn a_released_gateway_passes_a_call_on() {
+    let Some(released) = released_program() else {
+        return;
+    };
+    let mut cluster = Cluster::start(1, 0).await;
+    cluster.program = released;
+    cluster.start_gateway("gw-1").await;
+    cluster.wait_ready().await;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_released_gateway_since_0_4_0_passes_a_call_on() {
-    for release in &RELEASES[3..] {
-        let Some(old) = released_program(release) else {
-            return;
-        };
-        let mut cluster = Cluster::start(1, 0).await;
-        cluster.program = old;
-        cluster.start_gateway("gw-1").await;
-        cluster.wait_ready().await;
-
-        let mut agent = cluster.agent("gw-1", "alice").await;
-        let call = cluster.call_at_node("users/alice", json!({ "data": release }));
-        echo(&mut agent).await;
-        assert_eq!(call.answered().await["reply"], *release);
-    }
+    let mut agent = cluster.agent("gw-1", "alice").await;
+    let call = cluster.call_at_node("users/alice", json!({ "data": "ping" }));
+    echo(&mut agent).await;
+    assert_eq!(call.answered().await["reply"], "ping");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -300,23 +266,11 @@ async fn a_conflict_names_the_url_of_the_owner() {
         .await;
         assert_eq!(won["results"][0]["ok"], true, "{won}");
         let lost = sync(api, format!("rival-{n}"), Value::Null, claim(&room)).await;
-        let mut again = claim(&room);
-        again[0]["serial"] = json!(2);
-        let batch = format!("/v1/sessions/{}/batch", lost["session"].as_str().unwrap());
-        for answer in [
-            cluster
-                .http
-                .post(api, &batch, json!({ "ops": again }))
-                .await
-                .body,
-            lost,
-        ] {
-            let owner = &answer["results"][0]["error"]["owner"];
-            assert_eq!(
-                (&owner["gateway"], &owner["url"]),
-                (&json!(format!("owner-{n}")), &url),
-                "{answer}"
-            );
-        }
+        let owner = &lost["results"][0]["error"]["owner"];
+        assert_eq!(
+            (&owner["gateway"], &owner["url"]),
+            (&json!(format!("owner-{n}")), &url),
+            "{lost}"
+        );
     }
 }

@@ -122,9 +122,10 @@ async fn subscriptions_of_clients_services_and_custom_gateways_are_reached_once_
             cluster.connect("gw-1", "other").await,
             cluster.node(1).api(),
         );
-        let session = json!({ "gateway": "custom", "lease_ms": 60_000 });
-        let session = cluster.http.post(&api, "/v1/sessions", session).await.body["session"].take();
-        let batch = format!("/v1/sessions/{}/batch", session.as_str().unwrap());
+        let session = cluster
+            .http
+            .open_session(&api, json!({ "gateway": "custom" }))
+            .await;
         for (number, by) in ["client", "service", "custom topic", "custom user"]
             .into_iter()
             .enumerate()
@@ -143,18 +144,17 @@ async fn subscriptions_of_clients_services_and_custom_gateways_are_reached_once_
                 }
                 "service" => post("/v1/users/other/subscribe", json!({ "topics": topics })).await,
                 "custom topic" => {
-                    post(
-                        &batch,
-                        json!({ "ops": [{ "op": "join", "topics": topics }] }),
-                    )
-                    .await
+                    session
+                        .apply(&api, json!([{ "op": "join", "topics": topics }]))
+                        .await;
                 }
                 _ => {
-                    post(
-                        &batch,
-                        json!({ "ops": [{ "op": "register", "serial": 1, "user": case.name }] }),
-                    )
-                    .await
+                    session
+                        .apply(
+                            &api,
+                            json!([{ "op": "register", "serial": 1, "user": case.name }]),
+                        )
+                        .await;
                 }
             }
             let kind = if by == "custom user" {

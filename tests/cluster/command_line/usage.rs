@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use clap::error::ErrorKind;
 use clap::{Command, CommandFactory};
-use switchboard::command_line::CommandLine;
+use switchboard_program::command_line::CommandLine;
 
 use crate::harness::verb;
 

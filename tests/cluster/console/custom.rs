@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum::http::Method;
 use axum::{Json, Router};
 use serde_json::{Value, json};
 use tokio::net::TcpSocket;
@@ -22,34 +21,23 @@ pub async fn gateway(
     url: Option<&str>,
     lease: Duration,
 ) -> JoinSet<()> {
-    let (http, api) = (cluster.http.clone(), cluster.node(1).api());
+    let api = cluster.node(1).api();
     let session = json!({ "gateway": name, "deliver_url": url, "lease_ms": lease.min(LONG_LEASE).as_millis() });
-    let opened = http.post(&api, "/v1/sessions", session).await;
-    assert_eq!(opened.status, 201, "{}", opened.body);
-    let path = format!("/v1/sessions/{}", opened.body["session"].as_str().unwrap());
-    let (renew, mut renewals) = (format!("{path}/renew"), JoinSet::new());
+    let session = cluster.http.open_session(&api, session).await;
+    let renewed = session.clone();
+    let mut renewals = JoinSet::new();
     renewals.spawn(async move {
         let mut ticks = tokio::time::interval(Duration::from_millis(500));
         loop {
             ticks.tick().await;
             // The next renewal makes up for one that fails.
-            http.send(Method::PUT, &api, &renew, &[], Some(&json!({})))
-                .await
-                .ok();
+            renewed.renew(&api).await;
         }
     });
     let register =
         |serial| json!({ "op": "register", "serial": serial, "user": format!("{name}-{serial}") });
     for ops in (1..=users).map(register).collect::<Vec<_>>().chunks(500) {
-        let done = cluster
-            .http
-            .post(
-                &cluster.node(1).api(),
-                &format!("{path}/batch"),
-                json!({ "ops": ops }),
-            )
-            .await;
-        assert_eq!(done.status, 200, "{}", done.body);
+        session.apply(&cluster.node(1).api(), json!(ops)).await;
     }
     renewals
 }

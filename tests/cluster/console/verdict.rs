@@ -1,15 +1,12 @@
 //! Verdict of the first screen: results of pushes, and lost gateways.
 
 use serde_json::{Value, json};
-use switchboard_test_kit::{RELEASES, released_program};
 
 use super::custom::{self, ClosedPort, LONG_LEASE};
 use super::{Browser, DESKTOP, FINE};
 use crate::harness::{Cluster, LEASE, eventually, scaled};
 
 const UNREACHED: &str = "Some users can’t be reached";
-const UNKNOWN: &str = "Delivery can’t be confirmed";
-
 async fn push(cluster: &Cluster, api: &str, user: &str) -> Value {
     cluster
         .http
@@ -80,24 +77,6 @@ async fn the_verdict_follows_the_pushes_of_other_processes() {
     browser.sees_verdict(UNREACHED).await;
     browser.sees(&["1 push failed there"]).await;
     browser.expect_no_problems().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_of_an_earlier_release_makes_the_verdict_unknown() {
-    let Some(program) = released_program(RELEASES[1]) else {
-        return;
-    };
-    let Some(mut browser) = Browser::start().await else {
-        return;
-    };
-    let mut cluster = Cluster::start(1, 0).await;
-    cluster.program = program;
-    cluster.start_steady_gateways(1).await;
-    browser.open(&cluster.node(1).api(), "light", DESKTOP).await;
-    browser.sees_verdict(UNKNOWN).await;
-    browser
-        .sees(&["No report came from gateway gw-1", "Upgrade gateway gw-1"])
-        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

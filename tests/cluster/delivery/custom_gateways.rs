@@ -51,11 +51,10 @@ impl CustomGateway {
         let url = format!("http://{}/", listener.local_addr().unwrap());
         server.spawn(async move { axum::serve(listener, routes).await.unwrap() });
         let session = json!({ "gateway": "custom", "lease_ms": 60_000, "deliver_url": url });
-        let session = post(cluster, "/v1/sessions", session).await.1["session"].take();
+        let api = cluster.node(1).api();
+        let session = cluster.http.open_session(&api, session).await;
         let ops = json!([{ "op": "register", "serial": 1, "user": "carl" }, { "op": "join", "topics": ["room"] }]);
-        let path = format!("/v1/sessions/{}/batch", session.as_str().unwrap());
-        let connection =
-            post(cluster, &path, json!({ "ops": ops })).await.1["results"][0]["connection"].take();
+        let connection = session.apply(&api, ops).await["results"][0]["connection"].take();
         Self {
             connection,
             requests,

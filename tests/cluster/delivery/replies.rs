@@ -4,7 +4,7 @@ use axum::Json;
 use axum::http::Method;
 use serde_json::{Value, json};
 use switchboard_client::{Client, Push, ReplyError, To};
-use switchboard_test_kit::{RELEASES, released_program};
+use switchboard_test_kit::released_program;
 
 use super::{connect, post};
 use crate::harness::{Cluster, Socket, patience};
@@ -244,16 +244,10 @@ async fn the_sdk_and_the_command_line_name_a_failed_listener() {
 async fn a_custom_gateway_can_report_a_lacking_reply() {
     let (cluster, mut inbox) = (Cluster::start(1, 0).await, Inbox::open().await);
     let session = json!({ "gateway": "custom", "lease_ms": 60_000, "deliver_url": inbox.url });
-    let session = post(&cluster, "/v1/sessions", session).await.1["session"].take();
+    let api = cluster.node(1).api();
+    let session = cluster.http.open_session(&api, session).await;
     let ops = json!({ "ops": [{ "op": "register", "serial": 1, "user": "carl" }] });
-    let id = post(
-        &cluster,
-        &format!("/v1/sessions/{}/batch", session.as_str().unwrap()),
-        ops,
-    )
-    .await
-    .1["results"][0]["connection"]
-        .take();
+    let id = session.batch(&api, ops).await["results"][0]["connection"].take();
     let results =
         json!([{ "connection": id, "status": "acked", "reply_error": "listener_failed" }]);
     let answer = json!({ "results": results, "delivered": 1, "acked": 1, "reply_errors": 9 });
@@ -271,8 +265,8 @@ async fn a_custom_gateway_can_report_a_lacking_reply() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_of_0_3_0_gets_the_statuses_and_replies() {
-    let Some(old) = released_program(RELEASES[2]) else {
+async fn a_released_gateway_gets_the_statuses_and_replies() {
+    let Some(old) = released_program() else {
         return;
     };
     let mut cluster = Cluster::start(1, 1).await;

@@ -35,17 +35,11 @@ async fn leave(cluster: &Cluster, user: &str) -> Value {
 /// Lets other connections begin and end at a custom gateway.
 async fn end_others(cluster: &Cluster, count: u64) {
     const AT_ONCE: u64 = 2000;
-    let session = post(
-        cluster,
-        "/v1/sessions",
-        json!({ "gateway": "custom", "lease_ms": 60_000 }),
-    )
-    .await
-    .1;
-    let path = format!(
-        "/v1/sessions/{}/batch",
-        session["session"].as_str().unwrap()
-    );
+    let api = cluster.node(1).api();
+    let session = cluster
+        .http
+        .open_session(&api, json!({ "gateway": "custom" }))
+        .await;
     for first in (1..=count).step_by(AT_ONCE as usize) {
         let visit = |serial| {
             let user = format!("other-{serial}");
@@ -57,8 +51,7 @@ async fn end_others(cluster: &Cluster, count: u64) {
         let ops: Vec<Value> = (first..=count.min(first + AT_ONCE - 1))
             .flat_map(visit)
             .collect();
-        let (status, answer) = post(cluster, &path, json!({ "ops": ops })).await;
-        assert_eq!(status, 200, "{answer}");
+        session.apply(&api, json!(ops)).await;
     }
 }
 

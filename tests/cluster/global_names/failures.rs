@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use rustix::process::{Pid, Signal, kill_process};
-use switchboard_client::{ChangeKind, Client, Loss, Push, To, WatchItem};
+use switchboard_client::{ChangeKind, Loss, Push, To, WatchItem};
 use switchboard_test_kit::OwnedChild;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{ChildStdout, Command};
 
-use super::serve;
+use super::{registry_at, serve};
 use crate::harness::{
     Cluster, LEASE, LaggingLink, eventually, in_time, let_pass, patience, scaled,
 };
 
-/// Worker in a process of its own, which is killed when this value is dropped.
+/// Owner in a process of its own, which is killed when this value is dropped.
 struct WorkerProcess {
     child: OwnedChild,
     lines: Lines<BufReader<ChildStdout>>,
@@ -36,7 +36,7 @@ impl WorkerProcess {
             "--nocapture",
         ]);
         program
-            .env("WORKER_API", cluster.apis().join(","))
+            .env("WORKER_API", cluster.gateway_apis())
             .env("WORKER_NAME", worker)
             .env("OWNED_NAME", name);
         program.stdin(Stdio::null()).stdout(Stdio::piped());
@@ -78,13 +78,7 @@ async fn worker_of_another_test() {
         return;
     };
     let [worker, name] = ["WORKER_NAME", "OWNED_NAME"].map(|name| std::env::var(name).unwrap());
-    let worker = Client::new(&api)
-        .unwrap()
-        .worker(worker)
-        .lease(scaled(LEASE))
-        .start()
-        .await
-        .unwrap();
+    let worker = registry_at(&api, &worker);
     let mut name = worker.claim(name).await.unwrap();
     println!("owns {}", name.granted());
     // The other test kills this process, unless it ends in an unusual way.
@@ -105,7 +99,7 @@ async fn names_move_after(signal: Signal, reason: &[&str]) -> (Cluster, WorkerPr
     let owned = client.user("cart-7").await.unwrap().connections.remove(0);
     let kinds = [ChangeKind::GatewayDown, ChangeKind::ConnectionClosed];
     let mut watch = client.watch().only(kinds).after(owned.granted);
-    let heir = cluster.worker("worker-2").await;
+    let heir = cluster.registry("worker-2");
     process.signal(signal);
     let cart = in_time(
         "another worker gets the name",
@@ -157,7 +151,7 @@ async fn names_of_a_frozen_worker_move_and_it_notices_when_it_wakes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_keeps_its_names_while_the_leader_changes() {
     let mut cluster = Cluster::start(3, 1).await;
-    let worker = cluster.worker("worker-1").await;
+    let worker = cluster.registry("worker-1");
     let cart = worker.claim("cart-7").await.unwrap();
     let granted = cart.granted();
     let leader = cluster.leader().await;
@@ -186,12 +180,10 @@ async fn a_worker_keeps_its_names_while_the_leader_changes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_keeps_its_names_when_a_balancer_picks_a_hanging_gateway_again_and_again() {
-    let cluster = Cluster::start(1, 0).await;
-    let api = cluster.node(1).address("api").to_owned();
+    let cluster = Cluster::start(1, 1).await;
+    let api = cluster.gateway("gw-1").address("api").to_owned();
     let balancer = LaggingLink::to(api, Duration::ZERO).await;
-    let client = Client::new(&balancer.address).unwrap();
-    let worker = client.worker("worker-1").lease(scaled(LEASE));
-    let worker = worker.start().await.unwrap();
+    let worker = registry_at(&balancer.address, "worker-1");
     let cart = worker.claim("cart-7").await.unwrap();
 
     balancer.hang(4);
@@ -205,7 +197,8 @@ async fn a_worker_keeps_its_names_when_a_balancer_picks_a_hanging_gateway_again_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_that_lost_its_session_begins_another_one() {
     let cluster = Cluster::start(1, 1).await;
-    let (client, worker) = (cluster.client(), cluster.worker("worker-1").await);
+    let client = cluster.client();
+    let worker = cluster.registry("worker-1");
     let cart = worker.claim("cart-7").await.unwrap();
     let epoch = client.user("cart-7").await.unwrap().connections[0].epoch;
     client
@@ -235,7 +228,7 @@ async fn a_worker_that_lost_its_session_begins_another_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_message_takes_effect_once() {
     let cluster = Cluster::start(1, 2).await;
-    let worker = cluster.worker("worker-1").await;
+    let worker = cluster.registry("worker-1");
     let mut counter = worker.claim("counter").await.unwrap();
     let count = Arc::new(AtomicU32::new(0));
     let counted = Arc::clone(&count);
@@ -264,13 +257,7 @@ async fn a_repeated_message_takes_effect_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_goes_on_at_another_process_without_a_gap() {
     let mut cluster = Cluster::start(1, 2).await;
-    let worker = cluster
-        .client_of(&[cluster.node(1).api()])
-        .worker("w")
-        .lease(scaled(LEASE))
-        .start()
-        .await
-        .unwrap();
+    let worker = registry_at(&cluster.gateway("gw-2").api(), "w");
     let client = cluster.client_of(&[cluster.gateway("gw-1").api(), cluster.gateway("gw-2").api()]);
     let mut watch = client
         .watch()

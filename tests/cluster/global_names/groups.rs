@@ -34,8 +34,8 @@ async fn a_group_has_members_with_metadata() {
     let cluster = Cluster::start(1, 1).await;
     let (client, one, other) = (
         cluster.client(),
-        cluster.worker("worker-1").await,
-        cluster.worker("worker-2").await,
+        cluster.registry("worker-1"),
+        cluster.registry("worker-2"),
     );
     let join = |n: u32| {
         Claim::new("room-7")
@@ -72,10 +72,8 @@ async fn a_group_has_members_with_metadata() {
         .claim(Claim::new("room-8").shared(3).device("group"))
         .await
         .unwrap();
-    let groups = ConnectionFilter {
-        device: Some("group".to_owned()),
-        ..ConnectionFilter::default()
-    };
+    let mut groups = ConnectionFilter::default();
+    groups.device = Some("group".to_owned());
     let groups = client.connections(groups).all().await.unwrap();
     let names: BTreeSet<_> = groups
         .into_iter()
@@ -102,8 +100,8 @@ async fn members_of_a_group_get_messages_and_answer_together() {
     let cluster = Cluster::start(1, 1).await;
     let (client, one, other) = (
         cluster.client(),
-        cluster.worker("worker-1").await,
-        cluster.worker("worker-2").await,
+        cluster.registry("worker-1"),
+        cluster.registry("worker-2"),
     );
     let join = || Claim::new("room-7").shared(100);
     let tasks = [

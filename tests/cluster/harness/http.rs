@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use serde_json::Value;
-use switchboard::net::http::{Client as StreamClient, ResponseStream};
+use switchboard_runtime::net::http::{Client as StreamClient, ResponseStream};
 use switchboard_test_kit::http::Client;
 use switchboard_test_kit::{ClusterApi, TlsClient};
 

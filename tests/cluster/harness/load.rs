@@ -7,12 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use axum::http::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::{Http, eventually, patience, pause};
+use super::{CustomSession, Http, SYNC, eventually, patience, pause};
 
 /// Registrations at full speed after a wait, so that the next failure hits writes in flight.
 const BURST: u64 = 100;
@@ -108,12 +107,9 @@ async fn write(
     progress: Arc<Progress>,
 ) -> Vec<String> {
     let open = json!({ "gateway": format!("writer-{writer}"), "nonce": "n", "lease_ms": 60_000 });
-    let session = answered(&http, &apis, "/v1/sessions", &open, 201).await["session"]
-        .as_str()
-        .unwrap()
-        .to_owned();
-    let path = format!("/v1/sessions/{session}/batch");
-    tokio::spawn(renew(http.clone(), session, apis.clone()));
+    let opened = answered(&http, &apis, &open).await;
+    let session = CustomSession::new(&http, open, &opened);
+    tokio::spawn(renew(session.clone(), apis.clone()));
     let mut users = Vec::new();
     let mut trickle = interval(TRICKLE);
     trickle.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -127,7 +123,9 @@ async fn write(
             .zip(seq * 4..)
             .map(|(user, serial)| json!({ "op": "register", "serial": serial, "user": user }))
             .collect();
-        answered(&http, &apis, &path, &json!({ "seq": seq, "ops": ops }), 200).await;
+        let batch = session.request(json!({ "seq": seq, "ops": ops }));
+        let done = answered(&http, &apis, &batch).await;
+        assert_eq!(done["session"], session.id, "the session is over");
         let acknowledged = progress.acknowledged.fetch_add(4, Ordering::Relaxed);
         users.extend(of_batch);
         if acknowledged.saturating_sub(BURST) > progress.awaited.load(Ordering::Relaxed) {
@@ -138,16 +136,12 @@ async fn write(
 }
 
 /// Renews a lease until the test is over, because the test looks for the registrations at its end.
-async fn renew(http: Http, session: String, apis: Vec<String>) {
-    let path = format!("/v1/sessions/{session}/renew");
+async fn renew(session: CustomSession, apis: Vec<String>) {
     let mut ticks = interval(RENEW_EVERY);
     loop {
         ticks.tick().await;
         for api in &apis {
-            let renewed = http
-                .send(Method::PUT, api, &path, &[], Some(&json!({})))
-                .await;
-            if renewed.is_ok_and(|answer| answer.status == 200) {
+            if session.renew(api).await {
                 break;
             }
         }
@@ -155,20 +149,22 @@ async fn renew(http: Http, session: String, apis: Vec<String>) {
 }
 
 /// Repeats a request at one API after the other until it succeeds.
-async fn answered(http: &Http, apis: &[String], path: &str, body: &Value, status: u16) -> Value {
+async fn answered(http: &Http, apis: &[String], body: &Value) -> Value {
     let give_up = Instant::now() + patience();
     for api in apis.iter().cycle() {
         assert!(
             Instant::now() < give_up,
-            "in vain waited {:?} for an answer to {path}",
+            "in vain waited {:?} for an answer to {SYNC}",
             patience()
         );
-        match http.try_post(api, path, body).await {
-            Some(answer) if answer.status == status => return answer.body,
+        match http.try_post(api, SYNC, body).await {
+            Some(answer) if answer.status == 200 && answer.body["error"].is_null() => {
+                return answer.body;
+            }
             Some(answer) => {
                 assert_eq!(
                     answer.body["error"]["temporary"], true,
-                    "{path} {body}: {} {}",
+                    "{SYNC} {body}: {} {}",
                     answer.status, answer.body
                 );
             }

@@ -4,6 +4,7 @@
 //! The [cluster of the test kit](kit::Cluster) has the addresses, folders and command lines. The
 //! harness adds scaled timeouts, and fails the test where the kit returns an error.
 
+mod custom_session;
 mod events;
 mod faults;
 mod follower;
@@ -29,6 +30,7 @@ use switchboard_runtime::platform::{self, PortReservation};
 use switchboard_test_kit::{self as kit, GroupChange, Launch, arguments};
 use tokio::time::Instant;
 
+pub use custom_session::{CustomSession, SYNC};
 pub use events::Events;
 pub use faults::Disk;
 pub use follower::Follower;

@@ -12,7 +12,7 @@ pub mod program;
 
 use axum::http::Method;
 use serde_json::{Value, json};
-use switchboard_test_kit::{RELEASES, released_program};
+use switchboard_test_kit::released_program;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -274,39 +274,37 @@ async fn a_client_in_node_resumes_after_its_network_is_gone() {
 
 /// The client announces calls to every gateway.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_gets_pushes_from_released_gateways() {
+async fn a_client_gets_pushes_from_a_released_gateway() {
     let Some(folder) = built().await else { return };
-    for release in RELEASES {
-        let Some(program) = released_program(release) else {
-            return;
-        };
-        let mut cluster = Cluster::found(1);
-        cluster.program = program;
-        cluster.start_all(&[], 1).await;
-        let client = Client::start(
-            &folder,
-            "node",
-            &json!({ "urls": urls(&cluster), "options": { "user": "rita" } }),
-        );
-        client.gateway_after(0).await;
-        cluster
-            .http
-            .post(
-                &cluster.node(1).api(),
-                "/v1/users/rita/push",
-                json!({ "data": 7 }),
-            )
-            .await;
-        client
-            .until("the push", |events| numbers(events).eq([7]))
-            .await;
-        client.seen(|events| {
-            assert!(
-                events.iter().all(|event| event["event"] != "error"),
-                "{release}: {events:?}"
-            )
-        });
-    }
+    let Some(program) = released_program() else {
+        return;
+    };
+    let mut cluster = Cluster::found(1);
+    cluster.program = program;
+    cluster.start_all(&[], 1).await;
+    let client = Client::start(
+        &folder,
+        "node",
+        &json!({ "urls": urls(&cluster), "options": { "user": "rita" } }),
+    );
+    client.gateway_after(0).await;
+    cluster
+        .http
+        .post(
+            &cluster.node(1).api(),
+            "/v1/users/rita/push",
+            json!({ "data": 7 }),
+        )
+        .await;
+    client
+        .until("the push", |events| numbers(events).eq([7]))
+        .await;
+    client.seen(|events| {
+        assert!(
+            events.iter().all(|event| event["event"] != "error"),
+            "{events:?}"
+        )
+    });
 }
 
 /// The gateways would send their next heartbeat long after the test has given up.

@@ -1,12 +1,11 @@
 //! Directory nodes and gateways that fail for the other processes.
 
-use axum::http::Method;
 use serde_json::json;
 use switchboard_test_kit::{Fault, StandIn, arguments};
 
 use super::meter::{self, Outage};
 use super::{for_each_fault, stand_in};
-use crate::harness::{Cluster, Socket, eventually};
+use crate::harness::{Cluster, CustomSession, Socket, eventually};
 
 /// Lets a node fail. A refusing node is a stand-in at its address.
 async fn fail_node(cluster: &mut Cluster, id: u64, fault: Fault) -> StandIn {
@@ -22,7 +21,13 @@ async fn fail_node(cluster: &mut Cluster, id: u64, fault: Fault) -> StandIn {
 }
 
 /// Asserts that the gateway and the nodes that are `left` spend little on the lost ones.
-async fn assert_loss_is_cheap(cluster: &Cluster, lost: &[StandIn], left: &[u64], fault: Fault) {
+async fn assert_loss_is_cheap(
+    cluster: &Cluster,
+    session: &CustomSession,
+    lost: &[StandIn],
+    left: &[u64],
+    fault: Fault,
+) {
     let peers: Vec<&str> = lost.iter().map(StandIn::address).collect();
     let apis: Vec<String> = left
         .iter()
@@ -38,11 +43,11 @@ async fn assert_loss_is_cheap(cluster: &Cluster, lost: &[StandIn], left: &[u64],
     // Only the leader answers a renewal, and only a directory node has histories.
     let ask = async |n: u64| {
         let api = &apis[n as usize / 2 % apis.len()];
-        let (method, path) = match n % 2 {
-            0 => (Method::PUT, "/v1/sessions/s-1/renew"),
-            _ => (Method::GET, "/v1/users/alice/history"),
-        };
-        let _ = cluster.http.send(method, api, path, &[], None).await;
+        if n.is_multiple_of(2) {
+            session.renew(api).await;
+        } else {
+            cluster.http.try_get(api, "/v1/users/alice/history").await;
+        }
     };
     outage.assert_cheap(ask).await;
 }
@@ -53,13 +58,18 @@ async fn the_loss_of_the_leader_then_of_the_majority_then_of_all_nodes_costs_lit
         let mut cluster = meter::found(3);
         cluster.start_all(&[], 1).await;
         let leader = cluster.leader().await;
+        let open = json!({ "gateway": "custom" });
+        let session = cluster
+            .http
+            .open_session(&cluster.node(leader).api(), open)
+            .await;
         let (ids, mut lost) = (
             [0, 1, 2].map(|step| (leader + step - 1) % 3 + 1),
             Vec::new(),
         );
         for id in ids {
             lost.push(fail_node(&mut cluster, id, fault).await);
-            assert_loss_is_cheap(&cluster, &lost, &ids[lost.len()..], fault).await;
+            assert_loss_is_cheap(&cluster, &session, &lost, &ids[lost.len()..], fault).await;
         }
 
         for (id, mut stand_in) in ids.into_iter().zip(lost) {

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use switchboard_test_kit::{Fault, StandIn};
 
-use crate::harness::{Cluster, effort};
+use crate::harness::{Cluster, CustomSession, effort};
 
 /// Runs a test for all faults side by side. The short form has only a dead peer.
 async fn for_each_fault(test: impl AsyncFn(Fault)) {
@@ -25,36 +25,22 @@ fn stand_in(cluster: &Cluster) -> StandIn {
 }
 
 /// Session of a custom gateway, with the longest lease.
-struct Session<'a> {
-    cluster: &'a Cluster,
+struct Session {
     api: String,
-    id: String,
+    session: CustomSession,
 }
 
-impl<'a> Session<'a> {
-    async fn open(cluster: &'a Cluster, deliver_url: Option<String>) -> Self {
+impl Session {
+    async fn open(cluster: &Cluster, deliver_url: Option<String>) -> Self {
         let api = cluster.apis().remove(0);
-        let body = json!({ "gateway": "custom", "nonce": "n", "lease_ms": 60_000, "deliver_url": deliver_url });
-        let opened = cluster.http.post(&api, "/v1/sessions", body).await;
-        assert_eq!(opened.status, 201, "{}", opened.body);
-        Self {
-            cluster,
-            api,
-            id: opened.body["session"].as_str().unwrap().to_owned(),
-        }
+        let body = json!({ "gateway": "custom", "deliver_url": deliver_url });
+        let session = cluster.http.open_session(&api, body).await;
+        Self { api, session }
     }
 
     /// Renews the lease, applies operations, and returns their results.
     async fn sync(&self, ops: Value) -> Value {
-        let body = json!({ "gateway": "custom", "nonce": "n", "session": self.id, "ops": ops });
-        let mut synced = self
-            .cluster
-            .http
-            .post(&self.api, "/v1/sessions:sync", body)
-            .await
-            .body;
-        assert_eq!(synced["session"], self.id, "{synced}");
-        synced["results"].take()
+        self.session.apply(&self.api, ops).await["results"].take()
     }
 
     /// Registers a connection, and returns its id.

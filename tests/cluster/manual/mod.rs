@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use switchboard_test_kit::{RELEASES, installed, released_program, skip, skip_unsupported};
+use switchboard_test_kit::{installed, released_program, skip, skip_unsupported};
 use tokio::process::Command;
 
 use crate::harness::packages::{NODE_MODULES, project_file};
@@ -94,10 +94,7 @@ async fn procedures_in_sequence_keep_the_data_and_the_stored_messages() {
 
 #[tokio::test]
 async fn the_upgrade_and_the_way_back_work_as_printed_and_lose_nothing() {
-    if RELEASES
-        .into_iter()
-        .any(|commit| released_program(commit).is_none())
-    {
+    if released_program().is_none() {
         return;
     }
     run_on_hosts("deploy/upgrade.py").await;

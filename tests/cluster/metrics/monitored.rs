@@ -249,22 +249,16 @@ impl Installation {
             &self.cluster.http,
             self.cluster.node(self.cluster.leader().await).api(),
         );
-        let open = json!({ "gateway": "custom", "nonce": "n", "lease_ms": 60_000 });
-        let session = http.post(&api, "/v1/sessions", open).await.body["session"].take();
+        let session = http
+            .open_session(&api, json!({ "gateway": "custom" }))
+            .await;
         let meta = json!({ "filler": "x".repeat(FILLER_BYTES) });
         let register =
             |n| json!({ "op": "register", "serial": n, "user": format!("user-{n}"), "meta": meta });
         let batch = json!({ "seq": 1, "ops": (1..=USERS).map(register).collect::<Vec<_>>() });
         self.firewall.refuse_new_streams(true);
         self.firewall.reset_counts();
-        let done = http
-            .post(
-                &api,
-                &format!("/v1/sessions/{}/batch", session.as_str().unwrap()),
-                batch,
-            )
-            .await;
-        assert_eq!(done.status, 200, "{}", done.body);
+        session.batch(&api, batch).await;
         let cut = async || self.firewall.cut_stream_with(USERS * FILLER_BYTES);
         within(
             Duration::from_secs(5),

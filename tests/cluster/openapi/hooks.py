@@ -12,7 +12,7 @@ TEST = os.environ["TEST_ADDRESS"]
 ADDRESSES = {"url": f"http://{TEST}/", "deliver_url": f"http://{TEST}/", "peer": TEST}
 
 # Routes whose bodies have such fields.
-CALLERS = ("/v1/webhooks", "/v1/sessions", "/v1/sessions:sync", "/v1/cluster/members", "/v1/apps", "/v1/apps/{id}")
+CALLERS = ("/v1/webhooks", "/v1/sessions:sync", "/v1/cluster/members", "/v1/apps", "/v1/apps/{id}")
 
 LONGEST_WAIT_MS = 100
 NEVER_A_MEMBER = 99

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use switchboard_client::{Claim, ClaimError, Client, Error};
+use switchboard_client::{Claim, ClaimError, Error, Registry};
 
 use crate::harness::{Cluster, LaggingLink, Socket, eventually, let_pass};
 
@@ -57,22 +57,14 @@ async fn an_abandoned_socket_at_a_gateway_that_was_cut_off_leaves_the_newer_one_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_claim_of_a_worker_that_was_cut_off_leaves_the_newer_owner_alone() {
-    let cluster = Cluster::start(1, 0).await;
-    let api = cluster.node(1).api();
-    let link = LaggingLink::to(api.trim_start_matches("http://").to_owned(), Duration::ZERO).await;
-    let start = async |api: &str, name: &str| {
-        Client::new(api)
-            .unwrap()
-            .worker(name)
-            .lease(LEASE)
-            .start()
-            .await
-    };
-    let cut_off = start(&format!("http://{}", link.address), "worker-1")
-        .await
-        .unwrap();
-    let other = start(&api, "worker-2").await.unwrap();
+async fn a_claim_of_a_process_that_was_cut_off_leaves_the_newer_owner_alone() {
+    let cluster = Cluster::start(1, 1).await;
+    let api = cluster.gateway("gw-1").address("api");
+    let link = LaggingLink::to(api.to_owned(), Duration::ZERO).await;
+    let start = |api: &str| Registry::builder(api).lease(LEASE).start().unwrap();
+    let cut_off = start(&link.address);
+    let other = start(api);
+    let _witness = cut_off.claim("witness").await.unwrap();
     let claim = Claim::new("cart").newest_wins();
 
     link.cut_off("");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::{Map, Value, json};
-use switchboard_test_kit::{RELEASES, released_program};
+use switchboard_test_kit::released_program;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -259,8 +259,8 @@ async fn a_change_of_one_member_moves_only_that_member_between_gateways() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_that_knows_only_whole_lists_shares_each_change() {
-    let Some(released) = released_program(RELEASES[3]) else {
+async fn a_released_gateway_shares_each_change() {
+    let Some(released) = released_program() else {
         return;
     };
     let mut cluster = Cluster::start(1, 1).await;

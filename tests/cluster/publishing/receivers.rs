@@ -1,9 +1,9 @@
 //! Published messages beside other transports, protocols, apps and releases.
 
 use serde_json::{Value, json};
-use switchboard_test_kit::{PusherApp, PusherSocket, RELEASES, SocketEvent, released_program};
+use switchboard_test_kit::{PusherApp, PusherSocket, SocketEvent, released_program};
 
-use super::{enter, message, mint, open, publish, start, start_gateway, token};
+use super::{enter, message, mint, open, start, start_gateway, token};
 use crate::harness::{Cluster, Events, GoimClient, eventually, goim_frame, in_time};
 use crate::session_streams::process::Stream;
 
@@ -154,44 +154,6 @@ async fn a_message_stays_in_its_app_where_pusher_clients_get_a_client_event() {
     assert_eq!(outside.expect_push().await, "first");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_released_gateway_gets_no_message_without_its_sender_and_shares_presence() {
-    let Some(released) = released_program(RELEASES[2]) else {
-        return;
-    };
-    let mut cluster = start(&[]).await;
-    cluster.program = released;
-    start_gateway(&mut cluster, "gw-3", &[]).await;
-    cluster.wait_ready().await;
-    let (mut old, mut alice) = (
-        enter(&cluster, "gw-3", "bob").await,
-        enter(&cluster, "gw-1", "alice").await,
-    );
-    assert_eq!(
-        publish(&mut alice, "of a client", false).await["data"],
-        json!({ "failed": 1 })
-    );
-    cluster
-        .http
-        .post(
-            &cluster.node(1).api(),
-            "/v1/topics/room:7/push",
-            json!({ "data": "of a service" }),
-        )
-        .await;
-    alice
-        .send(json!({ "type": "status", "data": "away" }))
-        .await;
-    let (of_old, of_alice) = (old.id.clone(), alice.id.clone());
-    for (socket, other) in [(&mut old, of_alice), (&mut alice, of_old)] {
-        assert_eq!(socket.expect_push().await, "of a service");
-        socket
-            .send(json!({ "type": "subscribe", "topics": ["room:7"], "presence": true }))
-            .await;
-        while !socket.frame("presence").await.to_string().contains(&other) {}
-    }
-}
-
 /// Pusher client in the channel `private-room`.
 async fn pusher_client(cluster: &Cluster, gateway: &str) -> PusherSocket {
     let address = cluster.gateway(gateway).address("clients");
@@ -294,36 +256,24 @@ async fn an_event_of_a_pusher_client_names_its_sender() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_of_pusher_clients_cross_releases_with_their_sender() {
+    let Some(released) = released_program() else {
+        return;
+    };
     let (mut cluster, token) = with_client_events().await;
     let mut new = pusher_client(&cluster, "gw-1").await;
     let mut alice = open(&cluster, "gw-1", &token).await;
+    cluster.program = released;
+    start_gateway(&mut cluster, "gw-3", &[]).await;
+    cluster.wait_ready().await;
+    let mut old = pusher_client(&cluster, "gw-3").await;
 
-    for (release, gateway, has_from) in [(RELEASES[3], "gw-3", true), (RELEASES[2], "gw-4", false)]
-    {
-        let Some(released) = released_program(release) else {
-            return;
-        };
-        cluster.program = released;
-        start_gateway(&mut cluster, gateway, &[]).await;
-        cluster.wait_ready().await;
-        let mut old = pusher_client(&cluster, gateway).await;
+    old.whisper("private-room", "client-note", json!([1])).await;
+    let sender = alice.frame("push").await["from"]["user"].take();
+    assert!(sender.as_str().unwrap().starts_with("pusher:"), "{sender}");
+    assert_eq!(next_event(&mut new).await.get("user_id"), None);
 
-        old.whisper("private-room", "client-note", json!([1])).await;
-        assert_eq!(
-            alice.frame("push").await["from"]["user"],
-            "pusher:",
-            "{release}"
-        );
-        assert_eq!(next_event(&mut new).await.get("user_id"), None);
-
-        let mut at_old = open(&cluster, gateway, &token).await;
-        new.whisper("private-room", "client-note", json!([2])).await;
-        assert_eq!(next_event(&mut old).await["data"], json!([2]));
-        assert_eq!(
-            at_old.frame("push").await["from"].is_object(),
-            has_from,
-            "{release}"
-        );
-        alice.frame("push").await;
-    }
+    let mut at_old = open(&cluster, "gw-3", &token).await;
+    new.whisper("private-room", "client-note", json!([2])).await;
+    assert_eq!(next_event(&mut old).await["data"], json!([2]));
+    assert!(at_old.frame("push").await["from"].is_object());
 }

@@ -1,6 +1,6 @@
-//! Data that was stored when a release came out, and that lies beside its program, if at all.
+//! Data that each release has stored, from the archive of releases.
 //!
-//! | file beside the program | content |
+//! | file in the folder of a release | content |
 //! |---|---|
 //! | `raft-log`, `sled` | data directory of node 1, with the addresses below |
 //! | `raft-log.json`, `sled.json` | state as the release showed it |
@@ -9,16 +9,17 @@
 //! | `backup.messages` | backup of the messages of `raft-log`, since 0.4.0 |
 //! | `cluster-secret.txt`, `first-key.txt` | credentials of the node, if the release has any |
 
-use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use switchboard_test_kit::StandIn;
+use switchboard_test_kit::{RELEASES, StandIn, released_data};
 use tokio::net::TcpListener;
 
+use super::rolling::replace;
 use super::{Program, state};
 use crate::harness::{Cluster, Process, eventually, within};
+use crate::retention::take_snapshots;
 use crate::session_streams::process::Stream;
 
 const PEER: &str = "127.0.0.1:47201";
@@ -30,6 +31,15 @@ const LOCK: &str = "127.0.0.2:47301";
 
 /// Age from which an entry of the audit log may have expired.
 const AUDIT_KEPT: jiff::SignedDuration = jiff::SignedDuration::from_hours(29 * 24);
+
+/// Age from which the cluster may have forgotten a logout.
+const LOGOUT_KEPT: jiff::SignedDuration = jiff::SignedDuration::from_hours(399 * 24);
+
+/// Commits of the releases whose data is there, with its folder.
+pub(super) fn archives() -> Vec<(&'static str, PathBuf)> {
+    let with_folder = |commit| Some((commit, released_data(commit)?));
+    RELEASES.into_iter().filter_map(with_folder).collect()
+}
 
 /// Copies a folder. The copy can be written, also if the original can't.
 pub(super) fn copy(from: &Path, to: &Path) {
@@ -154,7 +164,7 @@ async fn assert_worker_returns(cluster: &mut Cluster, archive: &Path, worker: &V
 
     let session = format!("s-{}", worker["epoch"]);
     let attach = json!({
-        "gateway": "worker-1", "nonce": "example-nonce", "attachment": 1000, "session": session, "lease_ms": 60_000,
+        "gateway": "worker-1", "nonce": "example-nonce", "attachment": 1000, "kinds": true, "session": session, "lease_ms": 60_000,
     });
     let mut stream = Stream::open(cluster, "gw-1").await;
     let (status, attached) = stream.request("attach", attach).await;
@@ -187,12 +197,91 @@ async fn assert_worker_returns(cluster: &mut Cluster, archive: &Path, worker: &V
     );
 }
 
+async fn history(cluster: &Cluster, user: &str) -> Value {
+    let path = format!("/v1/users/{user}/history");
+    let answer = cluster.http.get(&cluster.node(1).api(), &path).await;
+    assert_eq!(answer.status, 200, "{}", answer.body);
+    answer.body
+}
+
+/// Asserts that the node has the logouts of a release that knows them, from before its snapshot
+/// and from after it. The release has created its first key just before them.
+async fn assert_logouts_kept(what: &str, cluster: &Cluster, shown: &Value) {
+    let Some(created) = shown["keys"][0]["created"].as_str() else {
+        return;
+    };
+    if jiff::Timestamp::now().duration_since(created.parse().unwrap()) > LOGOUT_KEPT {
+        return;
+    }
+
+    for user in ["left-a", "left-b"] {
+        let history = history(cluster, user).await;
+        assert!(!history["logout"].is_null(), "{what}: {history}");
+    }
+}
+
+/// Asserts that the node has the changes before its snapshot, in which `ann` has connected.
+async fn assert_changes_retained(what: &str, cluster: &Cluster, shown: &Value) {
+    let history = eventually("the node has all changes", async || {
+        Some(history(cluster, "ann").await).filter(|history| history["oldest_revision"] == 0)
+    })
+    .await;
+
+    let events = history["events"].as_array().unwrap().iter();
+    let opened: Vec<_> = events
+        .filter(|event| event["type"] == "connection.opened")
+        .map(|event| [&event["connection"], &event["device"], &event["granted"]])
+        .collect();
+    let connections = shown["users"]["ann"]["connections"].as_array().unwrap();
+    let expected: Vec<_> = connections
+        .iter()
+        .map(|it| [&it["id"], &it["device"], &it["granted"]])
+        .collect();
+    assert_eq!(opened, expected, "{what}");
+}
+
+/// Asserts that a copy of an archived data directory opens whole, also after today's program has
+/// written its own snapshot of it.
+async fn assert_directory_opens(release: &str, archive: &Path, engine: &str) {
+    let what = format!("{release} with {engine}");
+    let api = format!("http://{API}");
+    let mut shown = shown(archive, engine);
+    let mut cluster = Cluster::found(1);
+    copy(&archive.join(engine), &cluster.data_dir(1));
+
+    let folder = cluster.data_dir(1).display().to_string();
+    Program::today()
+        .output(&["check", "--data-dir", &folder])
+        .await;
+    start(&mut cluster, archive, engine).await;
+    let sessions = sessions_without_carrier(&cluster).await;
+    state::assert_kept(&what, &shown, &cluster.http, &api).await;
+    if archive.join(engine).join("events").exists() {
+        assert_changes_retained(&what, &cluster, &shown).await;
+    }
+
+    // The request for the snapshot enters the audit log.
+    shown.as_object_mut().unwrap().remove("audit");
+    take_snapshots(&cluster).await;
+    replace(cluster.nodes.get_mut(&1).unwrap(), |_| {}).await;
+    state::assert_kept(&what, &shown, &cluster.http, &api).await;
+    assert_logouts_kept(&what, &cluster, &shown).await;
+
+    state::assert_works(&cluster.http, &api).await;
+    if let Some(worker) = sessions.iter().find(|session| session["id"] == "worker-1") {
+        assert_worker_returns(&mut cluster, archive, worker).await;
+    }
+}
+
 /// Restores the archived backup of the directory, and starts today's program on it.
 pub(super) async fn start_restored(archive: &Path) -> Cluster {
     let mut cluster = Cluster::found(1);
     let [file, folder] = [archive.join("backup.snapshot"), cluster.data_dir(1)]
         .map(|path| path.display().to_string());
 
+    Program::today()
+        .output(&["snapshot", "inspect", &file])
+        .await;
     Program::today()
         .output(&["snapshot", "restore", &file, "--data-dir", &folder])
         .await;
@@ -203,33 +292,16 @@ pub(super) async fn start_restored(archive: &Path) -> Cluster {
 /// The cases run one after the other, because they share their addresses.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn archived_data_directories_and_backups_open() {
-    for release in Program::releases() {
-        let archive = release.path.parent().unwrap();
-        if !archive.join("backup.snapshot").exists() {
-            // No failure in CI either: `storage` tests the same with data that it makes.
-            let line = format!(
-                "SKIPPED archived data of {}: none lies beside its program\n",
-                release.name
-            );
-            std::io::stderr().write_all(line.as_bytes()).unwrap();
-            continue;
-        }
+    for (release, archive) in &archives() {
         let _addresses = reserve_addresses().await;
-        let api = format!("http://{API}");
         for engine in ["raft-log", "sled"] {
-            let mut cluster = Cluster::found(1);
-            copy(&archive.join(engine), &cluster.data_dir(1));
-            start(&mut cluster, archive, engine).await;
-            let what = format!("{} with {engine}", release.name);
-            let sessions = sessions_without_carrier(&cluster).await;
-            state::assert_kept(&what, &shown(archive, engine), &cluster.http, &api).await;
-            state::assert_works(&cluster.http, &api).await;
-            if let Some(worker) = sessions.iter().find(|session| session["id"] == "worker-1") {
-                assert_worker_returns(&mut cluster, archive, worker).await;
-            }
+            assert_directory_opens(release, archive, engine).await;
         }
+
+        let shown = shown(archive, "raft-log");
         let cluster = start_restored(archive).await;
-        state::assert_restored(release.name, &shown(archive, "raft-log"), &cluster).await;
-        state::assert_works(&cluster.http, &api).await;
+        state::assert_restored(release, &shown, &cluster).await;
+        assert_logouts_kept(release, &cluster, &shown).await;
+        state::assert_works(&cluster.http, &cluster.node(1).api()).await;
     }
 }

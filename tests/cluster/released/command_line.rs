@@ -1,16 +1,12 @@
-//! Commands, flags, variables and settings files of each release, by its own help.
+//! Commands, flags, variables and settings files of the last release, by its own help.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use super::{Program, assert_none, for_each_release};
+use super::{Program, assert_none};
 use crate::harness::Cluster;
 
-/// Changes that the changelog announces, as entries of [`promises`].
-const ANNOUNCED: [&str; 3] = [
-    "directory --webhook-dead-after default 1h",
-    "gateway --resume-bytes-max default 256KiB",
-    "gateway --resume-messages-max default 256",
-];
+/// Commands, and entries of [`promises`], whose end the changelog announces.
+const ANNOUNCED: [&str; 1] = ["standalone"];
 
 /// Names of the commands in a help text, below one heading or several.
 fn commands(help: &str) -> Vec<&str> {
@@ -68,79 +64,73 @@ fn promises(command: &str, help: &str) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_command_flag_variable_and_default_of_each_release_still_exists() {
-    let (mut of_today, mut lost) = (BTreeMap::new(), Vec::new());
-    for release in Program::releases() {
-        let (mut waiting, mut count) = (vec![String::new()], 0);
-        while let Some(command) = waiting.pop() {
-            let words: Vec<&str> = command.split_whitespace().chain(["-h"]).collect();
-            if !of_today.contains_key(&command) {
-                of_today.insert(
-                    command.clone(),
-                    promises(&command, &Program::today().output(&words).await),
-                );
-            }
-            let help = release.output(&words).await;
-            waiting.extend(
-                commands(&help)
-                    .iter()
-                    .map(|name| format!("{command} {name}").trim().to_owned()),
-            );
-            let released = promises(&command, &help);
-            let missing = released
-                .difference(&of_today[&command])
-                .filter(|it| !ANNOUNCED.contains(&it.as_str()));
-            lost.extend(missing.map(|promise| format!("{}: {promise}", release.name)));
-            count += released.len();
+async fn every_command_flag_variable_and_default_of_the_last_release_still_exists() {
+    let Some(release) = Program::released() else {
+        return;
+    };
+    let mut waiting = vec![String::new()];
+    let mut released = BTreeSet::new();
+    let mut today = BTreeSet::new();
+    while let Some(command) = waiting.pop() {
+        if ANNOUNCED.contains(&command.as_str()) {
+            continue;
         }
-        assert!(
-            count > 1000,
-            "the help of {} was not understood: {count} entries",
-            release.name
-        );
+        let words: Vec<&str> = command.split_whitespace().chain(["-h"]).collect();
+        let help = release.output(&words).await;
+        released.extend(promises(&command, &help));
+        today.extend(promises(&command, &Program::today().output(&words).await));
+
+        for name in commands(&help) {
+            waiting.push(format!("{command} {name}").trim().to_owned());
+        }
     }
+
+    let count = released.len();
+    assert!(count > 1000, "the help was not understood: {count} entries");
+    let missing = released.difference(&today).cloned();
+    let lost: Vec<_> = missing
+        .filter(|it| !ANNOUNCED.contains(&it.as_str()))
+        .collect();
     assert_none(&lost);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_file_with_every_setting_of_each_release_means_the_same() {
-    for_each_release(async |release| {
-        let cluster = Cluster::found(1);
-        let gateway = switchboard_test_kit::arguments::gateway(
-            "gw-1",
-            &cluster.gateway_ip("gw-1"),
-            &[cluster.peer(1)],
-        );
-        for role in [cluster.node_arguments(1), gateway] {
-            let words: Vec<&str> = ["config", "print"]
-                .into_iter()
-                .chain(role.iter().map(String::as_str))
-                .collect();
-            let (text, file) = (
-                release.output(&words).await,
-                cluster.file("settings.toml").display().to_string(),
-            );
-            std::fs::write(&file, &text).unwrap();
-            Program::today()
-                .output(&["config", "check", "--config", &file])
-                .await;
-            let printed = Program::today()
-                .output(&["config", "print", "--config", &file])
-                .await;
-            let [released, today] =
-                [&text, &printed].map(|text| toml::from_str::<serde_json::Value>(text).unwrap());
-            assert!(released[&role[0]].as_object().unwrap().len() > 20, "{text}");
-            let mut lost = super::losses(release.name, &released, &today, &|_, released, today| {
-                released == today
-            });
-            let unset = text
-                .lines()
-                .filter(|line| line.ends_with(" is not set") && !printed.contains(line));
-            lost.extend(unset.map(|line| format!("{}: {line}", release.name)));
-            assert_none(&lost);
-        }
-    })
-    .await;
+async fn a_file_with_every_setting_of_the_last_release_means_the_same() {
+    let Some(release) = Program::released() else {
+        return;
+    };
+    let cluster = Cluster::found(1);
+    let gateway = switchboard_test_kit::arguments::gateway(
+        "gw-1",
+        &cluster.gateway_ip("gw-1"),
+        &[cluster.peer(1)],
+    );
+    for role in [cluster.node_arguments(1), gateway] {
+        let words: Vec<&str> = ["config", "print"]
+            .into_iter()
+            .chain(role.iter().map(String::as_str))
+            .collect();
+        let text = release.output(&words).await;
+        let file = cluster.file("settings.toml").display().to_string();
+        std::fs::write(&file, &text).unwrap();
+        Program::today()
+            .output(&["config", "check", "--config", &file])
+            .await;
+        let printed = Program::today()
+            .output(&["config", "print", "--config", &file])
+            .await;
+        let [released, today] =
+            [&text, &printed].map(|text| toml::from_str::<serde_json::Value>(text).unwrap());
+        assert!(released[&role[0]].as_object().unwrap().len() > 20, "{text}");
+        let mut lost = super::losses(release.name, &released, &today, &|_, released, today| {
+            released == today
+        });
+        let unset = text
+            .lines()
+            .filter(|line| line.ends_with(" is not set") && !printed.contains(line));
+        lost.extend(unset.map(|line| format!("{}: {line}", release.name)));
+        assert_none(&lost);
+    }
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Stored messages of a release, with both engines: they open whole, and their streams go on
-//! through a rolling upgrade.
+//! Stored messages with both engines: those of every release open whole, and streams go on through
+//! a rolling upgrade.
 
 use std::cell::{Cell, RefCell};
 use std::io::Write;
@@ -8,9 +8,9 @@ use std::path::Path;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use super::archive::{API, copy, reserve_addresses, start, start_restored};
+use super::archive::{API, archives, copy, reserve_addresses, start, start_restored};
 use super::rolling::replace;
-use super::{Program, for_each_release, wait_usable};
+use super::{Program, wait_usable};
 use crate::harness::{Cluster, Http, PROGRAM, Socket, eventually};
 use crate::stored::redis::{PORT, Redis, open_store, read, store, texts, try_store};
 
@@ -85,8 +85,7 @@ async fn assert_whole(what: &str, http: &Http, streams: &Value) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn archived_messages_of_both_engines_and_of_a_backup_open_whole() {
-    for release in Program::releases() {
-        let archive = release.path.parent().unwrap();
+    for (release, archive) in &archives() {
         let Some(in_redis) = json_in(archive, "redis.json") else {
             continue;
         };
@@ -100,8 +99,7 @@ async fn archived_messages_of_both_engines_and_of_a_backup_open_whole() {
         if !cases.iter().all(|(_, streams, _)| are_retained(streams)) {
             // No failure in CI either: the rolling upgrade below opens messages that it makes.
             let line = format!(
-                "SKIPPED archived messages of {}: they have reached their age limit\n",
-                release.name
+                "SKIPPED archived messages of {release}: they have reached their age limit\n"
             );
             std::io::stderr().write_all(line.as_bytes()).unwrap();
             continue;
@@ -121,11 +119,7 @@ async fn archived_messages_of_both_engines_and_of_a_backup_open_whole() {
                 _redis = Some(redis);
             }
             start(&mut cluster, archive, engine).await;
-            let what = format!(
-                "{} with {}",
-                release.name,
-                if is_redis { "Redis" } else { engine }
-            );
+            let what = format!("{release} with {}", if is_redis { "Redis" } else { engine });
             assert_whole(&what, &cluster.http, &streams).await;
         }
 
@@ -139,7 +133,7 @@ async fn archived_messages_of_both_engines_and_of_a_backup_open_whole() {
                 .await;
             assert_eq!((restored.code, &*restored.err), (0, ""), "{restored:?}");
             assert_whole(
-                &format!("the backup of {}", release.name),
+                &format!("the backup of {release}"),
                 &cluster.http,
                 &embedded("raft-log"),
             )
@@ -150,8 +144,7 @@ async fn archived_messages_of_both_engines_and_of_a_backup_open_whole() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_archived_embedded_store_is_saved_without_a_node() {
-    for release in Program::releases() {
-        let archive = release.path.parent().unwrap();
+    for (_, archive) in &archives() {
         for engine in ["raft-log", "sled"]
             .into_iter()
             .filter(|engine| archive.join(engine).join("messages").exists())
@@ -247,11 +240,11 @@ async fn upgrade(cluster: &mut Cluster, more: impl AsyncFn()) {
     more().await;
 }
 
-async fn go_on_through_an_upgrade(release: &Program, is_redis: bool) {
-    if release.run_in(&[], &["help", "messages"]).await.code != 0 {
+async fn go_on_through_an_upgrade(is_redis: bool) {
+    let Some(release) = Program::released() else {
         return;
-    }
-    let mut cluster = release.found(3).await;
+    };
+    let mut cluster = release.found(3);
     let mut _redis = None;
     if is_redis {
         let Some(redis) = Redis::start(&cluster, PORT, "", None).await else {
@@ -308,10 +301,10 @@ async fn go_on_through_an_upgrade(release: &Program, is_redis: bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_of_the_embedded_store_go_on_through_a_rolling_upgrade() {
-    for_each_release(async |release| go_on_through_an_upgrade(release, false).await).await;
+    go_on_through_an_upgrade(false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_in_redis_go_on_through_a_rolling_upgrade() {
-    for_each_release(async |release| go_on_through_an_upgrade(release, true).await).await;
+    go_on_through_an_upgrade(true).await;
 }

@@ -1,5 +1,5 @@
-//! The two promises to the users of every release: what it stored opens, and programs that were
-//! written for it keep working.
+//! The promises to the users of releases: the data of every release opens, and programs that were
+//! written for the last one keep working, also while its cluster is upgraded.
 //!
 //! The released program is the reference. No test holds a copy of its data or its answers.
 
@@ -9,7 +9,6 @@ mod events;
 mod messages;
 mod requests;
 pub mod rolling;
-mod rust_paths;
 mod snapshots;
 mod state;
 mod storage;
@@ -18,14 +17,13 @@ mod tokens;
 use std::path::PathBuf;
 use std::process::Stdio;
 
-use futures_util::future::join_all;
 use serde_json::Value;
-use switchboard_test_kit::{RELEASES, released_program};
+use switchboard_test_kit::{LAST_RELEASE, released_program};
 use tokio::process::Command;
 
 use crate::harness::{Cluster, CommandOutput, PROGRAM, in_time};
 
-/// Program of a release, or the one under test.
+/// Program of the last release, or the one under test.
 struct Program {
     /// Commit, or `today`.
     name: &'static str,
@@ -40,17 +38,12 @@ impl Program {
         }
     }
 
-    /// All releases whose programs are there.
-    fn releases() -> Vec<Self> {
-        RELEASES
-            .into_iter()
-            .filter_map(|name| {
-                Some(Self {
-                    name,
-                    path: released_program(name)?,
-                })
-            })
-            .collect()
+    /// `None` leaves the test out.
+    fn released() -> Option<Self> {
+        Some(Self {
+            name: LAST_RELEASE,
+            path: released_program()?,
+        })
     }
 
     /// Runs a command to its end, with no other variables than these.
@@ -91,26 +84,12 @@ impl Program {
         done.out
     }
 
-    /// Whether the program has secured clusters, keys, logouts and apps, which came together.
-    async fn has_apps(&self) -> bool {
-        self.run_in(&[], &["help", "apps"]).await.code == 0
-    }
-
-    /// Creates a cluster of this program without starting any process, secured if it can be.
-    async fn found(&self, nodes: u64) -> Cluster {
-        let mut cluster = if self.has_apps().await {
-            Cluster::secured(nodes)
-        } else {
-            Cluster::found(nodes)
-        };
+    /// Creates a secured cluster of this program without starting any process.
+    fn found(&self, nodes: u64) -> Cluster {
+        let mut cluster = Cluster::secured(nodes);
         cluster.program.clone_from(&self.path);
         cluster
     }
-}
-
-/// Runs a test for all releases side by side.
-async fn for_each_release(test: impl AsyncFn(&Program)) {
-    join_all(Program::releases().iter().map(|release| test(release))).await;
 }
 
 /// Waits until every process is ready, and accepts the key of the test if there is one.

@@ -1,5 +1,5 @@
-//! Requests, frames and commands of each release. One script runs at a cluster of the release and
-//! at one of today, and today's answers must have all that the release's have.
+//! Requests, frames and commands of the last release. One script runs at a cluster of the release
+//! and at one of today, and today's answers must have all that the release's have.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use axum::http::Method;
 use serde_json::{Map, Value, json};
 use switchboard_test_kit::{StandIn, poll};
 
-use super::{Program, assert_none, for_each_release, losses, wait_usable};
+use super::{Program, assert_none, losses, wait_usable};
 use crate::harness::{Cluster, Socket, patience};
 
 /// Fields whose values programs compare. Other texts and numbers only keep their type.
@@ -15,12 +15,11 @@ const WORDS: [&str; 11] = [
     "status", "exit", "type", "code", "outcome", "role", "user", "device", "event", "data", "topic",
 ];
 
-/// Requests that all releases answer: method, path and body. `$NAME` is an id from an earlier
-/// answer.
+/// Requests: method, path and body. `$NAME` is an id from an earlier answer.
 const REQUESTS: &str = r#"
-POST /v1/sessions {"gateway":"custom","nonce":"n","attempt":1,"url":"ws://custom.example/ws","lease_ms":60000}
-POST /v1/sessions/$session/batch {"seq":1,"ops":[{"op":"register","serial":1,"user":"bob","device":"tv","policy":"oldest_wins","per":"user","meta":{"a":1}},{"op":"register","serial":2,"user":"bob","policy":"oldest_wins"},{"op":"register","serial":3,"user":"carl"},{"op":"meta","serial":1,"meta":{},"if_version":1},{"op":"join","serial":1,"topics":["other"]},{"op":"leave","serial":1,"topics":["other"]},{"op":"unregister","serial":3,"reason":"closed"}]}
-PUT /v1/sessions/$session/renew {"handled_revision":1}
+POST /v1/sessions:sync {"gateway":"custom","nonce":"n","url":"ws://custom.example/ws","lease_ms":60000}
+POST /v1/sessions:sync {"gateway":"custom","nonce":"n","session":"$session","seq":1,"ops":[{"op":"register","serial":1,"user":"bob","device":"tv","policy":"oldest_wins","per":"user","meta":{"a":1}},{"op":"register","serial":2,"user":"bob","policy":"oldest_wins"},{"op":"register","serial":3,"user":"carl"},{"op":"meta","serial":1,"meta":{},"if_version":1},{"op":"join","serial":1,"topics":["other"]},{"op":"leave","serial":1,"topics":["other"]},{"op":"unregister","serial":3,"reason":"closed"}]}
+POST /v1/sessions:sync {"gateway":"custom","nonce":"n","session":"$session"}
 GET /v1/users/alice?consistency=linearizable
 GET /v1/users/nobody?consistency=cached&max_stale_ms=60000&min_revision=1&timeout_ms=9000
 HEAD /v1/users/alice
@@ -59,7 +58,6 @@ DELETE /v1/gateways/custom/drain
 POST /v1/users/nobody/disconnect {"code":4003,"reason":"r","except":[],"devices":["web"],"timeout_ms":2000}
 DELETE /v1/connections/c-1-999?code=4003&reason=r&timeout_ms=2000
 DELETE /v1/sessions/$session {"fenced":true}
-PUT /v1/sessions/$session/renew {}
 GET /v1/cluster
 GET /v1/cluster/hash
 POST /v1/cluster/snapshot
@@ -70,10 +68,6 @@ GET /v1/info
 GET /livez
 GET /readyz
 GET /v1/nothing
-"#;
-
-/// Requests of releases with apps.
-const LATER_REQUESTS: &str = r#"
 POST /v1/sessions:sync {"gateway":"synced","nonce":"n","lease_ms":60000}
 POST /v1/sessions:sync {"gateway":"synced","nonce":"n","session":"$session","ops":[{"op":"register","serial":1,"user":"dora"}],"pending":[]}
 DELETE /v1/sessions/$session
@@ -96,10 +90,6 @@ POST /goim/push/mids?operation=1000&mids=1 {}
 GET /goim/online/total
 GET /goim/online/top?type=live&limit=1
 GET /goim/nodes/weighted?platform=web
-"#;
-
-/// Requests that give the state format 8, whose snapshots a release can't inspect.
-const APP_WEBHOOK_REQUESTS: &str = r#"
 POST /v1/apps {"id":"hooked","key":"hooked","secret":"secret","webhooks":[{"url":"$receiver"}]}
 PATCH /v1/apps/hooked {"connections_max":7}
 GET /v1/apps/hooked
@@ -107,7 +97,7 @@ GET /v1/apps
 DELETE /v1/apps/hooked
 "#;
 
-/// Commands of all releases. Each leaves the cluster as it was, at the latest with the next one.
+/// Commands. Each leaves the cluster as it was, at the latest with the next one.
 const COMMANDS: &str = "
 status
 members list
@@ -135,10 +125,6 @@ gateways undrain custom
 check
 snapshot save $file
 snapshot inspect $file
-";
-
-/// Commands of releases with apps.
-const LATER_COMMANDS: &str = "
 logout eve
 keys create service --role read
 keys list
@@ -154,7 +140,6 @@ apps remove shop
 struct Run {
     cluster: Cluster,
     alice: Socket,
-    has_apps: bool,
     /// Values of `$NAME`.
     names: Map<String, Value>,
     answers: Map<String, Value>,
@@ -162,24 +147,18 @@ struct Run {
 }
 
 impl Run {
-    /// Starts a cluster of `program` with the settings that `release` has.
-    async fn start(release: &Program, program: &Program) -> Self {
-        let mut cluster = release.found(1).await;
-        cluster.program.clone_from(&program.path);
+    async fn start(program: &Program) -> Self {
+        let mut cluster = program.found(1);
         let mut receiver = StandIn::at(format!("{}:9000", cluster.gateway_ip("receiver-100")));
         receiver.answer(200, "").await;
         cluster.start_all(&[], 1).await;
         wait_usable(&cluster).await;
         let alice = cluster.connect("gw-1", "alice").await;
         let names = json!({ "connection": alice.id, "receiver": receiver.url(), "file": cluster.file("backup") });
-        let (names, has_apps) = (
-            names.as_object().unwrap().clone(),
-            cluster.http.key().is_some(),
-        );
+        let names = names.as_object().unwrap().clone();
         let mut run = Self {
             cluster,
             alice,
-            has_apps,
             names,
             answers: Map::new(),
             _receiver: receiver,
@@ -208,14 +187,6 @@ impl Run {
             .insert(format!("{} ({step})", self.answers.len()), answer);
     }
 
-    /// Lines of the scripts that the release has.
-    fn steps(&self, [all, later]: [&'static str; 2]) -> Vec<&'static str> {
-        all.lines()
-            .chain(later.lines().filter(|_| self.has_apps))
-            .filter(|line| !line.is_empty())
-            .collect()
-    }
-
     fn filled(&self, step: &str) -> String {
         let fill = |step: String, (name, value): (&String, &Value)| {
             step.replace(&format!("${name}"), value.as_str().unwrap())
@@ -236,9 +207,9 @@ impl Run {
         }
     }
 
-    async fn send_all(&mut self, scripts: [&'static str; 2]) {
+    async fn send_all(&mut self) {
         let api = self.cluster.node(1).api();
-        for step in self.steps(scripts) {
+        for step in REQUESTS.trim().lines() {
             let line = self.filled(step);
             let mut words = line.splitn(3, ' ');
             let (method, path) = (
@@ -278,7 +249,7 @@ impl Run {
 
     async fn requests(&mut self) {
         self.wait_linked().await;
-        self.send_all([REQUESTS, LATER_REQUESTS]).await;
+        self.send_all().await;
         let (api, gateway) = (
             self.cluster.node(1).api(),
             self.cluster.gateway("gw-1").api(),
@@ -314,7 +285,7 @@ impl Run {
     /// Runs the commands of a command line, and returns their exit codes and outputs.
     async fn commands(&mut self, program: &Program) -> Value {
         let earlier = std::mem::take(&mut self.answers);
-        for step in self.steps([COMMANDS, LATER_COMMANDS]) {
+        for step in COMMANDS.trim().lines() {
             let line = self.filled(step);
             let words: Vec<&str> = line.split(' ').chain(["-o", "json"]).collect();
             let done = program.run_at(&self.cluster, &words).await;
@@ -357,8 +328,7 @@ impl Run {
         let mut metrics = BTreeSet::new();
         for (role, api) in ["node", "gateway"].into_iter().zip(self.cluster.apis()) {
             // A node samples its gauges once a second.
-            let is_whole =
-                |text: &String| role != "node" || !self.has_apps || text.contains(r#"app="stays""#);
+            let is_whole = |text: &String| role != "node" || text.contains(r#"app="stays""#);
             let whole =
                 async || Some(self.cluster.http.text(&api, "/metrics").await).filter(is_whole);
             let answer = crate::harness::eventually("the metrics have the app", whole).await;
@@ -396,51 +366,46 @@ fn is_alike(field: &str, released: &Value, today: &Value) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_frames_commands_and_metrics_of_each_release_get_their_answers() {
-    for_each_release(async |release| {
-        let today = Program::today();
-        let (mut old, mut new) =
-            tokio::join!(Run::start(release, release), Run::start(release, &today));
-        for run in [&mut old, &mut new] {
-            run.frames().await;
-            run.requests().await;
-        }
-        let outputs = old.commands(release).await;
-        let mut lost = Vec::new();
-        for program in [release, &today] {
-            let what = format!("{} by the command line of {}", release.name, program.name);
-            lost.extend(losses(
-                &what,
-                &outputs,
-                &new.commands(program).await,
-                &is_alike,
-            ));
-        }
-        tokio::join!(
-            old.send_all(["", APP_WEBHOOK_REQUESTS]),
-            new.send_all(["", APP_WEBHOOK_REQUESTS])
-        );
-        tokio::join!(old.goodbye(), new.goodbye());
+async fn requests_frames_commands_and_metrics_of_the_last_release_get_their_answers() {
+    let Some(release) = Program::released() else {
+        return;
+    };
+    let today = Program::today();
+    let (mut old, mut new) = tokio::join!(Run::start(&release), Run::start(&today));
+    for run in [&mut old, &mut new] {
+        run.frames().await;
+        run.requests().await;
+    }
+    let outputs = old.commands(&release).await;
+    let mut lost = Vec::new();
+    for program in [&release, &today] {
+        let what = format!("{} by the command line of {}", release.name, program.name);
         lost.extend(losses(
-            release.name,
-            &old.answers.clone().into(),
-            &new.answers.clone().into(),
+            &what,
+            &outputs,
+            &new.commands(program).await,
             &is_alike,
         ));
+    }
+    tokio::join!(old.goodbye(), new.goodbye());
+    lost.extend(losses(
+        release.name,
+        &old.answers.clone().into(),
+        &new.answers.clone().into(),
+        &is_alike,
+    ));
 
-        let metrics = old.metrics().await;
-        assert!(metrics.len() > 50, "{metrics:?}");
-        // Some metrics appear with the first run of a periodic job.
-        let mut missing = Vec::new();
-        let complete = poll(patience() / 6, async || {
-            missing = metrics
-                .difference(&new.metrics().await)
-                .map(|it| format!("{}: {it}", release.name))
-                .collect();
-            missing.is_empty().then_some(())
-        });
-        complete.await;
-        assert_none(&[lost, missing].concat());
-    })
-    .await;
+    let metrics = old.metrics().await;
+    assert!(metrics.len() > 50, "{metrics:?}");
+    // Some metrics appear with the first run of a periodic job.
+    let mut missing = Vec::new();
+    let complete = poll(patience() / 6, async || {
+        missing = metrics
+            .difference(&new.metrics().await)
+            .map(|it| format!("{}: {it}", release.name))
+            .collect();
+        missing.is_empty().then_some(())
+    });
+    complete.await;
+    assert_none(&[lost, missing].concat());
 }

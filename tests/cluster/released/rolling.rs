@@ -1,15 +1,10 @@
-//! Rolling upgrades under load, straight from each release.
-//!
-//! The releases take turns. Five loaded clusters at once starve the followers of CPU time, and a
-//! node that lags by seconds rightly answers 503 for a client that has just moved.
-
-use std::path::Path;
+//! Rolling upgrades under load, from the last release.
 
 use switchboard_test_kit::arguments::CLIENT_PORT;
-use switchboard_test_kit::{Launch, RELEASES, released_program};
+use switchboard_test_kit::{Launch, released_program};
 
 use super::{Program, wait_usable};
-use crate::harness::{Cluster, Load, PROGRAM, Process, Socket, eventually, in_time};
+use crate::harness::{Cluster, Load, PROGRAM, Process, in_time};
 use crate::retention::take_snapshots;
 use crate::security::traffic::{PushFailure, Traffic};
 
@@ -27,8 +22,6 @@ const RECEIVERS: [&str; 2] = ["alice", "bob"];
 pub struct Users {
     traffic: Vec<Traffic>,
     load: Load,
-    /// APIs that take the pushes.
-    nodes: Vec<String>,
 }
 
 impl Users {
@@ -57,7 +50,6 @@ impl Users {
         let users = Self {
             traffic,
             load: Load::start_with(&cluster.http, &nodes, 1),
-            nodes,
         };
         users.more().await;
         users
@@ -98,7 +90,7 @@ impl Users {
 
     async fn replace_gateways(&self, cluster: &mut Cluster, change: impl Fn(&mut Launch)) {
         for name in cluster.gateways.keys().cloned().collect::<Vec<_>>() {
-            let mut gateway = self.end_gateway(cluster, &name).await;
+            let mut gateway = end_gateway(cluster, &name).await;
             change(gateway.launch());
             gateway.restart().await;
             cluster.gateways.insert(name, gateway);
@@ -108,53 +100,11 @@ impl Users {
         }
     }
 
-    /// Ends a gateway in order, and takes it out of the cluster.
-    ///
-    /// A released gateway sends no stop notice, so a push on its way there has an unknown result.
-    /// A further client keeps such a gateway running until no node sends it the pushes any more.
-    async fn end_gateway(&self, cluster: &mut Cluster, name: &str) -> Process {
-        let mut gateway = cluster.gateways.remove(name).unwrap();
-        if gateway.launch().program == Path::new(PROGRAM) {
-            gateway.terminate();
-        } else {
-            let mut last = Socket::open(&gateway, "/ws?user=last").await;
-            last.welcome().await;
-            gateway.terminate();
-            self.wait_for_moves(cluster, name).await;
-            self.more().await;
-
-            let token = last.greeting["resume"].as_str().unwrap();
-            let other = cluster.gateways.values().next().unwrap();
-            let path = format!("/ws?user=last&resume={token}&seq=0");
-            let mut next = Socket::open(other, &path).await;
-            next.welcome().await;
-            last.close().await;
-            next.close().await;
-        }
-
-        assert_eq!(gateway.ended().await, 0, "{}", gateway.log());
-        gateway
-    }
-
-    /// Waits until no node shows a receiver at this gateway.
-    async fn wait_for_moves(&self, cluster: &Cluster, gateway: &str) {
-        for api in &self.nodes {
-            for user in RECEIVERS {
-                eventually(&format!("{user} has left {gateway}"), async || {
-                    let found = cluster.http.get(api, &format!("/v1/users/{user}")).await;
-                    let all = found.body["connections"].as_array()?;
-                    all.iter().all(|it| it["gateway"] != gateway).then_some(())
-                })
-                .await;
-            }
-        }
-    }
-
     /// Replaces a node and a gateway with one process that has their data, name and clients' port.
     async fn merge(&self, cluster: &mut Cluster, id: u64) {
         let name = format!("gw-{id}");
         let api = cluster.node(id).api();
-        self.end_gateway(cluster, &name).await;
+        end_gateway(cluster, &name).await;
         let mut node = cluster.nodes.remove(&id).unwrap();
         node.terminate();
         assert_eq!(node.ended().await, 0, "{}", node.log());
@@ -172,11 +122,7 @@ impl Users {
         launch
             .arguments
             .retain(|flag| !flag.starts_with("--listen-clients"));
-        let access = match cluster.http.key() {
-            Some(_) => "--anonymous-clients",
-            None => "--insecure",
-        };
-        let launch = launch.with_flags(&[&clients, "--id", &name, access]);
+        let launch = launch.with_flags(&[&clients, "--id", &name, "--anonymous-clients"]);
 
         for traffic in &self.traffic {
             traffic.note_starting(Some(api.clone()));
@@ -215,6 +161,14 @@ impl Users {
     }
 }
 
+/// Ends a gateway in order, and takes it out of the cluster.
+async fn end_gateway(cluster: &mut Cluster, name: &str) -> Process {
+    let mut gateway = cluster.gateways.remove(name).unwrap();
+    gateway.terminate();
+    assert_eq!(gateway.ended().await, 0, "{}", gateway.log());
+    gateway
+}
+
 /// Ends a process in order, and starts it again with changed settings.
 pub async fn replace(process: &mut Process, change: impl FnOnce(&mut Launch)) {
     process.terminate();
@@ -229,53 +183,53 @@ pub async fn replace(process: &mut Process, change: impl FnOnce(&mut Launch)) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_of_each_release_is_upgraded_under_load_and_nobody_notices() {
-    for release in Program::releases() {
-        println!("release {}", release.name);
-        let mut cluster = release.found(3).await;
-        let snapshots = "--snapshot-every=200";
-        let users = Users::start(
-            &mut cluster,
-            [&[snapshots], &[snapshots, "--log-engine=sled"], &[]],
-            2,
-        )
-        .await;
-        let upgrade = |launch: &mut Launch| launch.program = PROGRAM.into();
-        // Each program leads the other, as a minority and as a majority.
-        for (id, leaders) in [(1, &[1, 2][..]), (2, &[3, 1]), (3, &[])] {
-            users.replace_node(&mut cluster, id, upgrade).await;
-            for leader in leaders {
-                cluster.transfer_leader(*leader).await;
-                users.more().await;
-            }
+async fn a_cluster_of_the_last_release_is_upgraded_under_load_and_nobody_notices() {
+    let Some(release) = Program::released() else {
+        return;
+    };
+    let mut cluster = release.found(3);
+    let snapshots = "--snapshot-every=200";
+    let users = Users::start(
+        &mut cluster,
+        [&[snapshots], &[snapshots, "--log-engine=sled"], &[]],
+        2,
+    )
+    .await;
+    let upgrade = |launch: &mut Launch| launch.program = PROGRAM.into();
+    // Each program leads the other, as a minority and as a majority.
+    for (id, leaders) in [(1, &[1, 2][..]), (2, &[3, 1]), (3, &[])] {
+        users.replace_node(&mut cluster, id, upgrade).await;
+        for leader in leaders {
+            cluster.transfer_leader(*leader).await;
+            users.more().await;
         }
-        users.replace_gateways(&mut cluster, upgrade).await;
-        users.finish(&cluster, 1).await;
     }
+    users.replace_gateways(&mut cluster, upgrade).await;
+    users.finish(&cluster, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_of_each_release_becomes_three_processes_host_by_host() {
-    for release in Program::releases() {
-        println!("release {}", release.name);
-        let mut cluster = release.found(3).await;
-        let users = Users::start(&mut cluster, [&[], &[], &[]], 3).await;
+async fn a_cluster_of_the_last_release_becomes_three_processes_host_by_host() {
+    let Some(release) = Program::released() else {
+        return;
+    };
+    let mut cluster = release.found(3);
+    let users = Users::start(&mut cluster, [&[], &[], &[]], 3).await;
 
-        // The gateways of today work with a leader of the release, and the other way round.
-        cluster.transfer_leader(3).await;
-        users.merge(&mut cluster, 1).await;
-        cluster.transfer_leader(1).await;
-        users.more().await;
-        cluster.transfer_leader(3).await;
-        users.merge(&mut cluster, 2).await;
-        users.merge(&mut cluster, 3).await;
-        users.finish(&cluster, 1).await;
-    }
+    // The gateways of today work with a leader of the release, and the other way round.
+    cluster.transfer_leader(3).await;
+    users.merge(&mut cluster, 1).await;
+    cluster.transfer_leader(1).await;
+    users.more().await;
+    cluster.transfer_leader(3).await;
+    users.merge(&mut cluster, 2).await;
+    users.merge(&mut cluster, 3).await;
+    users.finish(&cluster, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_goes_back_to_the_last_release_under_load_with_the_snapshots_of_today() {
-    let Some(last) = released_program(RELEASES[RELEASES.len() - 1]) else {
+    let Some(last) = released_program() else {
         return;
     };
     let mut cluster = Cluster::secured(3);

@@ -1,9 +1,9 @@
-//! Snapshots that travel between a release and today's program, in both directions.
+//! Snapshots that travel between the last release and today's program, in both directions.
 
 use axum::http::Method;
 use serde_json::{Value, json};
 
-use super::{for_each_release, wait_usable};
+use super::{Program, wait_usable};
 use crate::harness::{Cluster, PROGRAM, eventually};
 use crate::retention::take_snapshots;
 
@@ -13,9 +13,10 @@ const BATCHES: u64 = 40;
 /// Opens a session at a node, whose users have a topic of their own and a shared one.
 async fn fill(cluster: &Cluster, node: u64, gateway: &str) -> String {
     let api = cluster.node(node).api();
-    let open = json!({ "gateway": gateway, "nonce": "n", "lease_ms": 60_000 });
-    let opened = cluster.http.post(&api, "/v1/sessions", open).await.body;
-    let path = format!("/v1/sessions/{}", opened["session"].as_str().unwrap());
+    let session = cluster
+        .http
+        .open_session(&api, json!({ "gateway": gateway }))
+        .await;
 
     let arrive = |serial: u64| {
         let user = format!("{serial}-at-{gateway}");
@@ -28,13 +29,9 @@ async fn fill(cluster: &Cluster, node: u64, gateway: &str) -> String {
     for seq in 1..=BATCHES {
         let ops: Vec<Value> = (seq * 10..seq * 10 + 10).flat_map(arrive).collect();
         let batch = json!({ "seq": seq, "ops": ops });
-        let done = cluster
-            .http
-            .post(&api, &format!("{path}/batch"), batch)
-            .await;
-        assert_eq!(done.status, 200, "{}", done.body);
+        session.batch(&api, batch).await;
     }
-    path
+    session.path()
 }
 
 async fn await_metric(cluster: &Cluster, api: &str, name: &str, value: u64) {
@@ -45,50 +42,50 @@ async fn await_metric(cluster: &Cluster, api: &str, name: &str, value: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_release_and_today_start_from_the_snapshot_of_the_other_and_agree() {
-    for_each_release(async |release| {
-        let mut cluster = release.found(1).await;
-        cluster
-            .environment
-            .push(("SWITCHBOARD_SNAPSHOT_EVERY".into(), "100".into()));
-        cluster.start_all(&[], 0).await;
+async fn the_last_release_and_today_start_from_the_snapshot_of_the_other_and_agree() {
+    let Some(release) = Program::released() else {
+        return;
+    };
+    let mut cluster = release.found(1);
+    cluster
+        .environment
+        .push(("SWITCHBOARD_SNAPSHOT_EVERY".into(), "100".into()));
+    cluster.start_all(&[], 0).await;
+    wait_usable(&cluster).await;
+
+    let mut sessions = Vec::new();
+    for (sender, program) in [(1, PROGRAM.into()), (2, release.path.clone())] {
+        sessions.push(fill(&cluster, sender, &format!("gw-{sender}")).await);
+        take_snapshots(&cluster).await;
+
+        cluster.program = program;
+        cluster.join(sender + 1, "voter").await;
         wait_usable(&cluster).await;
+        let api = cluster.node(sender + 1).api();
+        await_metric(
+            &cluster,
+            &api,
+            "switchboard_raft_snapshots_installed_total",
+            1,
+        )
+        .await;
+        cluster.transfer_leader(2).await;
+    }
 
-        let mut sessions = Vec::new();
-        for (sender, program) in [(1, PROGRAM.into()), (2, release.path.clone())] {
-            sessions.push(fill(&cluster, sender, &format!("gw-{sender}")).await);
-            take_snapshots(&cluster).await;
-
-            cluster.program = program;
-            cluster.join(sender + 1, "voter").await;
-            wait_usable(&cluster).await;
-            let api = cluster.node(sender + 1).api();
-            await_metric(
-                &cluster,
-                &api,
-                "switchboard_raft_snapshots_installed_total",
-                1,
-            )
-            .await;
-            cluster.transfer_leader(2).await;
-        }
-
-        // Both programs must remove the topics of this session alone.
-        let api = cluster.node(2).api();
-        let ended = cluster
-            .http
-            .send(
-                Method::DELETE,
-                &api,
-                &sessions[0],
-                &[],
-                Some(&json!({ "fenced": true })),
-            )
-            .await
-            .unwrap();
-        assert!(ended.status < 300, "{}", ended.body);
-        await_metric(&cluster, &api, "switchboard_users_online", 10 * BATCHES).await;
-        cluster.check().await;
-    })
-    .await;
+    // Both programs must remove the topics of this session alone.
+    let api = cluster.node(2).api();
+    let ended = cluster
+        .http
+        .send(
+            Method::DELETE,
+            &api,
+            &sessions[0],
+            &[],
+            Some(&json!({ "fenced": true })),
+        )
+        .await
+        .unwrap();
+    assert!(ended.status < 300, "{}", ended.body);
+    await_metric(&cluster, &api, "switchboard_users_online", 10 * BATCHES).await;
+    cluster.check().await;
 }

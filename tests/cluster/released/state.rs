@@ -143,17 +143,11 @@ pub async fn assert_restored(what: &str, released: &Value, cluster: &Cluster) {
 /// Asserts that a node takes a new connection, and posts it to the stored webhook.
 pub async fn assert_works(http: &Http, api: &str) {
     let delivered = async || http.get(api, "/v1/webhooks").await.body["webhooks"][0].take();
-    let open = json!({ "gateway": "newcomer", "nonce": "n", "lease_ms": 60_000 });
-    let session = http.post(api, "/v1/sessions", open).await.body["session"].take();
+    let session = http
+        .open_session(api, json!({ "gateway": "newcomer" }))
+        .await;
     let ops = json!({ "seq": 1, "ops": [{ "op": "register", "serial": 1, "user": "newcomer" }] });
-    let done = http
-        .post(
-            api,
-            &format!("/v1/sessions/{}/batch", session.as_str().unwrap()),
-            ops,
-        )
-        .await
-        .body;
+    let done = session.batch(api, ops).await;
     assert_eq!(done["results"][0]["ok"], true, "{done}");
     eventually(
         "the receiver of the webhook has taken the new user",

@@ -1,4 +1,4 @@
-//! Data directories and backups that a released program writes during the test.
+//! Data directories and backups that the last release writes during the test.
 
 use axum::http::Method;
 use serde_json::{Value, json};
@@ -6,8 +6,8 @@ use switchboard_test_kit::StandIn;
 
 use super::rolling::replace;
 use super::state::{self, APPS, USERS};
-use super::{Program, for_each_release, wait_usable};
-use crate::harness::{Cluster, PROGRAM, Socket, eventually};
+use super::{Program, wait_usable};
+use crate::harness::{Cluster, CustomSession, PROGRAM, SYNC, Socket, eventually};
 
 /// Secret of the tokens of clients.
 const SECRET: &str = "a secret of the tests that is long enough";
@@ -17,13 +17,12 @@ struct Filled {
     cluster: Cluster,
     /// State as the release shows it.
     shown: Value,
-    /// Token of a user who has logged out since, if the release has logouts.
-    revoked_token: Option<String>,
+    /// Token of a user who has logged out since.
+    revoked_token: String,
     _receiver: StandIn,
 }
 
-/// Sends a request until it succeeds. The first use of a feature waits until the leader knows the
-/// releases of all processes.
+/// Sends a request until it succeeds.
 async fn write(cluster: &Cluster, method: Method, path: &str, body: Value) -> Value {
     let api = cluster.node(1).api();
     eventually(&format!("{method} {path} succeeds"), async || {
@@ -44,15 +43,11 @@ async fn write(cluster: &Cluster, method: Method, path: &str, body: Value) -> Va
 
 async fn register(cluster: &Cluster, gateway: &str, ops: Vec<Value>) {
     let open = json!({ "gateway": gateway, "nonce": "n", "url": "ws://gateway.example/ws", "lease_ms": 60_000 });
-    let session = write(cluster, Method::POST, "/v1/sessions", open).await["session"].take();
-    let path = format!("/v1/sessions/{}/batch", session.as_str().unwrap());
-    let done = write(
-        cluster,
-        Method::POST,
-        &path,
-        json!({ "seq": 1, "ops": ops }),
-    )
-    .await;
+    let opened = write(cluster, Method::POST, SYNC, open.clone()).await;
+    let session = CustomSession::new(&cluster.http, open, &opened);
+
+    let batch = json!({ "seq": 1, "ops": ops });
+    let done = session.batch(&cluster.node(1).api(), batch).await;
     assert!(
         done["results"]
             .as_array()
@@ -63,8 +58,8 @@ async fn register(cluster: &Cluster, gateway: &str, ops: Vec<Value>) {
     );
 }
 
-/// Writes something of each kind that releases with apps store.
-async fn write_later_kinds(cluster: &Cluster, half: usize) {
+/// Writes a key, an app, a ban in that app, and a logout.
+async fn write_access(cluster: &Cluster, half: usize) {
     let (name, app) = APPS[half];
     let key = json!({ "name": format!("service-{name}"), "roles": ["read", "push"], "users": ["acme:*"] });
     write(cluster, Method::POST, "/v1/keys", key).await;
@@ -86,12 +81,11 @@ async fn write_later_kinds(cluster: &Cluster, half: usize) {
 }
 
 async fn fill(release: &Program, engine: &str) -> Filled {
-    let mut cluster = release.found(1).await;
+    let mut cluster = release.found(1);
     let mut receiver = StandIn::at(format!("{}:9000", cluster.gateway_ip("receiver-100")));
     receiver.answer(200, "").await;
     cluster.start_all(&["--log-engine", engine], 0).await;
     wait_usable(&cluster).await;
-    let has_apps = cluster.http.key().is_some();
     let claims = json!({ "iat": jiff::Timestamp::now().as_second() - 60 }).to_string();
     let token = release
         .output(&[
@@ -120,9 +114,7 @@ async fn fill(release: &Program, engine: &str) -> Filled {
     .await;
     let webhook = json!({ "url": receiver.url(), "types": ["user.online"], "secret": SECRET });
     write(&cluster, Method::POST, "/v1/webhooks", webhook).await;
-    if has_apps {
-        write_later_kinds(&cluster, 0).await;
-    }
+    write_access(&cluster, 0).await;
     write(&cluster, Method::POST, "/v1/cluster/snapshot", json!({})).await;
 
     let ops = vec![
@@ -132,9 +124,7 @@ async fn fill(release: &Program, engine: &str) -> Filled {
     ];
     register(&cluster, "gw-b", ops).await;
     write(&cluster, Method::POST, "/v1/gateways/gw-b/drain", json!({})).await;
-    if has_apps {
-        write_later_kinds(&cluster, 1).await;
-    }
+    write_access(&cluster, 1).await;
     write(
         &cluster,
         Method::PUT,
@@ -144,7 +134,7 @@ async fn fill(release: &Program, engine: &str) -> Filled {
     .await;
     let shown = eventually("the audit log has the last request", async || {
         let shown = state::read(&cluster.http, &cluster.node(1).api()).await;
-        (!has_apps || shown["audit"][0]["target"] == "late").then_some(shown)
+        (shown["audit"][0]["target"] == "late").then_some(shown)
     });
     let shown = shown.await;
     assert_eq!(
@@ -158,7 +148,7 @@ async fn fill(release: &Program, engine: &str) -> Filled {
     Filled {
         cluster,
         shown,
-        revoked_token: has_apps.then(|| token.trim().to_owned()),
+        revoked_token: token.trim().to_owned(),
         _receiver: receiver,
     }
 }
@@ -187,90 +177,84 @@ async fn assert_logged_out(cluster: &mut Cluster, token: &str) {
 }
 
 async fn data_directory_opens(engine: &str) {
-    for_each_release(async |release| {
-        let Filled {
-            mut cluster,
-            mut shown,
-            revoked_token,
-            _receiver,
-        } = fill(release, engine).await;
-        let (what, api) = (
-            format!("{} with {engine}", release.name),
-            cluster.node(1).api(),
-        );
-        let folder = cluster.data_dir(1).display().to_string();
-        let node = cluster.nodes.get_mut(&1).unwrap();
-        node.kill();
-        Program::today()
-            .output(&["check", "--data-dir", &folder])
-            .await;
-        node.launch().program = PROGRAM.into();
-        node.restart().await;
-        state::assert_kept(&what, &shown, &cluster.http, &api).await;
+    let Some(release) = Program::released() else {
+        return;
+    };
+    let Filled {
+        mut cluster,
+        mut shown,
+        revoked_token,
+        _receiver,
+    } = fill(&release, engine).await;
+    let what = format!("{} with {engine}", release.name);
+    let api = cluster.node(1).api();
+    let folder = cluster.data_dir(1).display().to_string();
+    let node = cluster.nodes.get_mut(&1).unwrap();
+    node.kill();
+    Program::today()
+        .output(&["check", "--data-dir", &folder])
+        .await;
+    node.launch().program = PROGRAM.into();
+    node.restart().await;
+    state::assert_kept(&what, &shown, &cluster.http, &api).await;
 
-        // Without a new feature in use, the release also reads what today's program has written.
-        write(&cluster, Method::POST, "/v1/cluster/snapshot", json!({})).await;
-        shown.as_object_mut().unwrap().remove("audit");
-        for program in [release, &Program::today()] {
-            replace(cluster.nodes.get_mut(&1).unwrap(), |launch| {
-                launch.program.clone_from(&program.path)
-            })
-            .await;
-            state::assert_kept(
-                &format!("{what}, then {}", program.name),
-                &shown,
-                &cluster.http,
-                &api,
-            )
-            .await;
-        }
-        state::assert_works(&cluster.http, &api).await;
-        if let Some(token) = revoked_token {
-            assert_logged_out(&mut cluster, &token).await;
-        }
-    })
-    .await;
+    // Without a new feature in use, the release also reads what today's program has written.
+    write(&cluster, Method::POST, "/v1/cluster/snapshot", json!({})).await;
+    shown.as_object_mut().unwrap().remove("audit");
+    for program in [&release, &Program::today()] {
+        replace(cluster.nodes.get_mut(&1).unwrap(), |launch| {
+            launch.program.clone_from(&program.path)
+        })
+        .await;
+        state::assert_kept(
+            &format!("{what}, then {}", program.name),
+            &shown,
+            &cluster.http,
+            &api,
+        )
+        .await;
+    }
+    state::assert_works(&cluster.http, &api).await;
+    assert_logged_out(&mut cluster, &revoked_token).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_data_directory_of_each_release_opens_with_raft_log() {
+async fn a_data_directory_of_the_last_release_opens_with_raft_log() {
     data_directory_opens("raft-log").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_data_directory_of_each_release_opens_with_sled() {
+async fn a_data_directory_of_the_last_release_opens_with_sled() {
     data_directory_opens("sled").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_of_each_release_is_restored() {
-    for_each_release(async |release| {
-        let Filled {
-            mut cluster,
-            shown,
-            revoked_token,
-            _receiver,
-        } = fill(release, "raft-log").await;
-        let [file, folder] =
-            [cluster.file("backup"), cluster.data_dir(1)].map(|path| path.display().to_string());
-        let saved = release.run_at(&cluster, &["snapshot", "save", &file]).await;
-        assert_eq!(saved.code, 0, "{saved:?}");
-        let node = cluster.nodes.get_mut(&1).unwrap();
-        node.kill();
-        std::fs::remove_dir_all(&folder).unwrap();
-        Program::today()
-            .output(&["snapshot", "inspect", &file])
-            .await;
-        Program::today()
-            .output(&["snapshot", "restore", &file, "--data-dir", &folder])
-            .await;
-        node.launch().program = PROGRAM.into();
-        node.restart().await;
-        state::assert_restored(release.name, &shown, &cluster).await;
-        state::assert_works(&cluster.http, &cluster.node(1).api()).await;
-        if let Some(token) = revoked_token {
-            assert_logged_out(&mut cluster, &token).await;
-        }
-    })
-    .await;
+async fn a_backup_of_the_last_release_is_restored() {
+    let Some(release) = Program::released() else {
+        return;
+    };
+    let Filled {
+        mut cluster,
+        shown,
+        revoked_token,
+        _receiver,
+    } = fill(&release, "raft-log").await;
+    let [file, folder] =
+        [cluster.file("backup"), cluster.data_dir(1)].map(|path| path.display().to_string());
+    let saved = release.run_at(&cluster, &["snapshot", "save", &file]).await;
+    assert_eq!(saved.code, 0, "{saved:?}");
+    let node = cluster.nodes.get_mut(&1).unwrap();
+    node.kill();
+    std::fs::remove_dir_all(&folder).unwrap();
+    Program::today()
+        .output(&["snapshot", "inspect", &file])
+        .await;
+    Program::today()
+        .output(&["snapshot", "restore", &file, "--data-dir", &folder])
+        .await;
+    node.launch().program = PROGRAM.into();
+    node.restart().await;
+    state::assert_restored(release.name, &shown, &cluster).await;
+    state::assert_works(&cluster.http, &cluster.node(1).api()).await;
+    assert_logged_out(&mut cluster, &revoked_token).await;
 }

@@ -1,4 +1,4 @@
-//! Tokens that a released program has minted.
+//! Tokens that the last release has minted.
 
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519};
 use serde_json::json;
@@ -21,11 +21,10 @@ const CLAIMS: [&str; 6] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_of_each_release_grant_what_they_granted() {
-    let releases = Program::releases();
-    if releases.is_empty() {
+async fn tokens_of_the_last_release_grant_what_they_granted() {
+    let Some(release) = Program::released() else {
         return;
-    }
+    };
     let mut cluster = Cluster::start(1, 0).await;
     let write = |name: String, text: String| {
         std::fs::write(cluster.file(&name), text).unwrap();
@@ -69,37 +68,34 @@ async fn tokens_of_each_release_grant_what_they_granted() {
     cluster.wait_ready().await;
     let api = cluster.gateway("gw-1").api();
 
-    for release in releases {
-        for (n, signer) in signers.iter().enumerate() {
-            let user = format!("{}-{n}", release.name);
-            let signer: Vec<&str> = signer.iter().map(String::as_str).collect();
-            let token = release
-                .output(&[&["token", "mint", "--user", &user], &CLAIMS[..], &signer].concat())
-                .await;
-            let opened = Socket::try_open(
-                cluster.gateway("gw-1"),
-                &format!("/ws?token={}", token.trim()),
-            )
+    for (n, signer) in signers.iter().enumerate() {
+        let user = format!("user-{n}");
+        let signer: Vec<&str> = signer.iter().map(String::as_str).collect();
+        let token = release
+            .output(&[&["token", "mint", "--user", &user], &CLAIMS[..], &signer].concat())
             .await;
-            let mut client =
-                opened.unwrap_or_else(|error| panic!("{user} with {signer:?}: {error}"));
-            assert_eq!(client.welcome().await["user"], user);
-            let connection = cluster.user(&api, &user).await["connections"][0].take();
-            assert_eq!(
-                json!([connection["device"], connection["meta"]]),
-                json!(["tv", { "plan": "gold" }])
-            );
-            for (topic, answer) in [("room:7", "ok"), ("private", "error")] {
-                client
-                    .send(json!({ "type": "subscribe", "id": 1, "topics": [topic] }))
-                    .await;
-                client.frame(answer).await;
-            }
-            cluster
-                .http
-                .post(&api, "/v1/topics/news/push", json!({ "data": user }))
+        let opened = Socket::try_open(
+            cluster.gateway("gw-1"),
+            &format!("/ws?token={}", token.trim()),
+        )
+        .await;
+        let mut client = opened.unwrap_or_else(|error| panic!("{user} with {signer:?}: {error}"));
+        assert_eq!(client.welcome().await["user"], user);
+        let connection = cluster.user(&api, &user).await["connections"][0].take();
+        assert_eq!(
+            json!([connection["device"], connection["meta"]]),
+            json!(["tv", { "plan": "gold" }])
+        );
+        for (topic, answer) in [("room:7", "ok"), ("private", "error")] {
+            client
+                .send(json!({ "type": "subscribe", "id": 1, "topics": [topic] }))
                 .await;
-            assert_eq!(client.expect_push().await, user);
+            client.frame(answer).await;
         }
+        cluster
+            .http
+            .post(&api, "/v1/topics/news/push", json!({ "data": user }))
+            .await;
+        assert_eq!(client.expect_push().await, user);
     }
 }

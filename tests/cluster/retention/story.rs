@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Http, eventually, in_time};
+use crate::harness::{Cluster, CustomSession, Http, eventually, in_time};
 use crate::session_streams::process::Stream;
 use crate::tenancy::create_app;
 
@@ -29,28 +29,39 @@ pub async fn request(http: &Http, api: &str, request: &str, body: Value) -> Valu
 pub struct Session {
     http: Http,
     api: String,
-    path: String,
+    session: CustomSession,
     seq: u64,
 }
 
 impl Session {
     pub async fn open(http: &Http, api: &str, name: &str) -> Self {
         let open = json!({ "gateway": name, "nonce": "n", "lease_ms": 60_000 });
-        let opened = request(http, api, "POST /v1/sessions", open).await;
+        let opened = request(http, api, "POST /v1/sessions:sync", open.clone()).await;
         Self {
             http: http.clone(),
             api: api.to_owned(),
-            path: format!("/v1/sessions/{}", opened["session"].as_str().unwrap()),
+            session: CustomSession::new(http, open, &opened),
             seq: 0,
         }
     }
 
     pub async fn apply(&mut self, op: Value) {
         self.seq += 1;
-        let batch = json!({ "seq": self.seq, "ops": [op] });
-        let post = format!("POST {}/batch", self.path);
+        let batch = self
+            .session
+            .request(json!({ "seq": self.seq, "ops": [op] }));
 
-        let done = request(&self.http, &self.api, &post, batch).await;
+        let done = eventually("the batch is applied", async || {
+            let done = request(
+                &self.http,
+                &self.api,
+                "POST /v1/sessions:sync",
+                batch.clone(),
+            )
+            .await;
+            (done["error"]["temporary"] != true).then_some(done)
+        })
+        .await;
         assert_eq!(done["results"][0]["ok"], true, "{done}");
     }
 
@@ -64,16 +75,15 @@ impl Session {
     }
 
     pub async fn end(self) {
-        let delete = format!("DELETE {}", self.path);
+        let delete = format!("DELETE {}", self.session.path());
         request(&self.http, &self.api, &delete, Value::Null).await;
     }
 }
 
-/// Changes in a cluster, with the features that its program has.
+/// Changes in a cluster.
 pub struct Story {
     /// Parameter of each app.
     apps: Vec<&'static str>,
-    has_members: bool,
     /// Readings of the first node, right after the changes, with the parameters of their apps.
     readings: Vec<(&'static str, Value)>,
 }
@@ -84,24 +94,23 @@ impl Story {
         let api = &cluster.node(1).api();
         let mut story = Self {
             apps: vec!["app=default"],
-            has_members: http.get(api, "/v1/member-rules").await.status == 200,
             readings: Vec::new(),
         };
 
-        if story.has_members && !cluster.gateways.is_empty() {
+        if !cluster.gateways.is_empty() {
             // The next app with this id must never see this user.
             let former = create_app(cluster, "shop").await;
             run_server(cluster, &former, "former", vec![register(1, "stranger")]).await;
             request(http, api, "DELETE /v1/apps/shop", Value::Null).await;
 
             let shop = create_app(cluster, "shop").await;
-            for (name, ops) in story.sessions(&shop, api).await {
+            for (name, ops) in sessions(&shop, api).await {
                 run_server(cluster, &shop, name, ops).await;
             }
             story.apps.push("app=shop");
         }
 
-        for (name, ops) in story.sessions(http, api).await {
+        for (name, ops) in sessions(http, api).await {
             let mut session = Session::open(http, api, name).await;
             for op in ops {
                 session.apply(op).await;
@@ -110,7 +119,6 @@ impl Story {
         }
 
         story.readings = story.read(http, api).await;
-        story.readings.retain(|(app, line)| !is_foreign(app, line));
         let text = json!(story.readings).to_string();
         assert!(
             text.contains("topic.left") && !text.contains("stranger"),
@@ -119,40 +127,15 @@ impl Story {
         story
     }
 
-    /// Gives an app its member rule, and returns the names and operations of its sessions.
-    async fn sessions(&self, http: &Http, api: &str) -> [(&'static str, Vec<Value>); 2] {
-        let mut ops = vec![
-            register(1, "ann"),
-            register(2, "bob"),
-            register(3, "bob"),
-            register(4, "Ünï 😀"),
-            json!({ "op": "join", "topics": ["room:1", "room:2"] }),
-            json!({ "op": "meta", "serial": 2, "meta": { "page": 1 } }),
-            json!({ "op": "unregister", "serial": 1 }),
-        ];
-
-        if self.has_members {
-            let rule = json!({ "topics": ["room:*"], "grace_ms": 0 });
-            request(http, api, "PUT /v1/member-rules/rooms", rule).await;
-            for user in ["bob", "Ünï 😀"] {
-                ops.push(json!({ "op": "join_member", "topic": "room:1", "user": user }));
-            }
-        }
-        [("first", ops), ("last", vec![register(1, "last")])]
-    }
-
     /// Feeds, histories and times of departure, as one process shows them.
     async fn read(&self, http: &Http, api: &str) -> Vec<(&'static str, Value)> {
         let mut all_readings = Vec::new();
         for app in &self.apps {
             let all = format!("/v1/watch?from_revision=0&{app}");
             let mut readings = watch(http, api, &all, |line| line["user"] == "last").await;
-            if self.has_members {
-                let members = format!("{all}&types={MEMBER_TYPES}");
-                readings.extend(
-                    watch(http, api, &members, |line| line["type"] == "topic.vacated").await,
-                );
-            }
+            let members = format!("{all}&types={MEMBER_TYPES}");
+            readings
+                .extend(watch(http, api, &members, |line| line["type"] == "topic.vacated").await);
 
             for user in ["ann", "bob", "stranger"] {
                 for (path, field) in [("", "last_seen"), ("/history", "events")] {
@@ -169,25 +152,30 @@ impl Story {
     pub async fn assert_retained(&self, cluster: &Cluster) {
         cluster.wait_ready().await;
         for api in cluster.apis() {
-            let mut readings = self.read(&cluster.http, &api).await;
-
-            // A gateway of an earlier release does not name the default app to its node.
-            if cluster
-                .gateways
-                .values()
-                .any(|gateway| gateway.api() == api)
-            {
-                readings.retain(|(app, line)| !is_foreign(app, line));
-            }
+            let readings = self.read(&cluster.http, &api).await;
             assert_eq!(readings, self.readings, "{api}");
         }
     }
 }
 
-/// Whether a line names the server of another app, as the feeds of earlier releases do.
-fn is_foreign(app: &str, line: &Value) -> bool {
-    let name = line["gateway"].as_str().unwrap_or_default();
-    name == "shop:former" || (app == "app=default" && name.starts_with("shop:"))
+/// Gives an app its member rule, and returns the names and operations of its sessions.
+async fn sessions(http: &Http, api: &str) -> [(&'static str, Vec<Value>); 2] {
+    let mut ops = vec![
+        register(1, "ann"),
+        register(2, "bob"),
+        register(3, "bob"),
+        register(4, "Ünï 😀"),
+        json!({ "op": "join", "topics": ["room:1", "room:2"] }),
+        json!({ "op": "meta", "serial": 2, "meta": { "page": 1 } }),
+        json!({ "op": "unregister", "serial": 1 }),
+    ];
+
+    let rule = json!({ "topics": ["room:*"], "grace_ms": 0 });
+    request(http, api, "PUT /v1/member-rules/rooms", rule).await;
+    for user in ["bob", "Ünï 😀"] {
+        ops.push(json!({ "op": "join_member", "topic": "room:1", "user": user }));
+    }
+    [("first", ops), ("last", vec![register(1, "last")])]
 }
 
 fn register(serial: u64, user: &str) -> Value {

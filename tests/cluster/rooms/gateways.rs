@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use axum::http::Method;
 use serde_json::{Value, json};
-use switchboard_test_kit::released_program;
 
 use super::{MemberWatch, list, put_rule, remove_rule, until_users};
 use crate::harness::{Cluster, Socket, eventually};
@@ -146,35 +145,4 @@ async fn the_limit_refuses_new_subscriptions_and_earlier_ones_wait_for_room() {
 
     until_users(http, api, "game:1", &["bob"]).await;
     until_users(http, api, "room:1", &[]).await;
-}
-
-#[tokio::test]
-async fn a_released_gateway_keeps_working_and_makes_the_list_incomplete() {
-    let Some(released) = released_program("bd4421c0") else {
-        return;
-    };
-    let mut cluster = Cluster::start(1, 1).await;
-    cluster.program = released;
-    cluster.start_gateway("gw-2").await;
-    cluster.wait_ready().await;
-    let http = &cluster.http;
-    let api = &cluster.node(1).api();
-    put_rule(http, api, "rooms", &["room:*"], Duration::ZERO).await;
-
-    let mut alice = cluster.connect("gw-1", "alice&topics=room:1").await;
-    until_users(http, api, "room:1", &["alice"]).await;
-    let mut bob = cluster.connect("gw-2", "bob&topics=room:1").await;
-    let page = list(http, api, "room:1").await;
-    assert_eq!(page["users"], json!(["alice"]), "{page}");
-    assert_eq!(page["unknown"], json!(["gw-2"]), "{page}");
-    assert_eq!(page["complete"], false, "{page}");
-
-    let old_api = cluster.gateway("gw-2").api();
-    http.post(&old_api, "/v1/topics/room:1/push", json!({ "data": 7 }))
-        .await;
-    assert_eq!(alice.expect_push().await, 7);
-    assert_eq!(bob.expect_push().await, 7);
-
-    bob.send(request("unsubscribe", "room:1")).await;
-    until_users(http, api, "room:1", &["alice"]).await;
 }

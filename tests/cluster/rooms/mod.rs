@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use axum::http::Method;
 use serde_json::{Value, json};
-use switchboard::net::http::ResponseStream;
+use switchboard_runtime::net::http::ResponseStream;
 
 use crate::harness::{Http, eventually, in_time};
 

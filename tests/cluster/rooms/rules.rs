@@ -1,14 +1,13 @@
-//! Member rules: the command line, limits, restarts, backups and earlier releases.
+//! Member rules: the command line, limits, restarts and backups.
 
 use std::time::Duration;
 
 use axum::http::Method;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use switchboard_test_kit::released_program;
 
 use super::put_rule;
-use crate::harness::{Answer, Cluster, PROGRAM, eventually};
+use crate::harness::{Answer, Cluster, eventually};
 
 async fn put(cluster: &Cluster, api: &str, body: &Value) -> Answer {
     let path = "/v1/member-rules/rooms";
@@ -117,39 +116,4 @@ async fn rules_have_limits_and_outlast_a_restart_and_a_restore() {
     assert_eq!(restored.code, 0, "{restored:?}");
     cluster.start_node_of(2, 2..=2, &[]).await;
     assert_eq!(rules(&cluster, &cluster.node(2).api()).await, before);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_of_0_4_0_holds_the_first_rule_back_and_gets_no_membership() {
-    let Some(released) = released_program("bd4421c0") else {
-        return;
-    };
-    let mut cluster = Cluster::start(1, 0).await;
-    cluster.program = released;
-    cluster.join(2, "learner").await;
-    cluster.program = PROGRAM.into();
-    cluster.wait_ready().await;
-
-    let api = cluster.node(1).api();
-    let rule = json!({ "topics": ["room:*"] });
-    let refused = put(&cluster, &api, &rule).await;
-    assert_refused(&refused, 400, "node 2 runs an earlier release");
-
-    let opening = json!({ "gateway": "own", "lease_ms": 60_000 });
-    let opened = cluster.http.post(&api, "/v1/sessions", opening).await;
-    let session = opened.body["session"].as_str().unwrap();
-    let batch = json!({ "ops": [
-        { "op": "join_member", "topic": "room:7", "user": "ann" },
-        { "op": "members_reported", "version": 1 },
-        { "op": "register", "serial": 1, "user": "ann" },
-    ] });
-    let path = format!("/v1/sessions/{session}/batch");
-    assert_eq!(cluster.http.post(&api, &path, batch).await.status, 200);
-    let ann = cluster.user(&cluster.node(2).api(), "ann").await;
-    assert_eq!(ann["connections"][0]["gateway"], "own", "{ann}");
-
-    cluster.nodes.remove(&2).unwrap().kill();
-    cluster.remove(2).await;
-    let accepted = put(&cluster, &api, &rule).await;
-    assert_eq!(accepted.body["grace_ms"], 1500, "{}", accepted.body);
 }

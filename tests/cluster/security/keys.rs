@@ -76,7 +76,7 @@ async fn only_a_known_key_with_the_role_gets_an_answer() {
             (Method::PUT, "/v1/bans/alice", Some(json!({})), "control"),
             (
                 Method::POST,
-                "/v1/sessions",
+                "/v1/sessions:sync",
                 Some(json!({ "gateway": "own" })),
                 "gateway",
             ),

@@ -1,15 +1,10 @@
-//! Move of a running cluster from the released program `c11ec70`, which knows no security, to a
-//! secured one, without downtime.
+//! Move of a running cluster without security to a secured one, without downtime.
 
 use serde_json::json;
-use switchboard_test_kit::released_program;
 
 use super::random_text;
-use crate::harness::{Cluster, PROGRAM, eventually};
+use crate::harness::{Cluster, eventually};
 use crate::released::rolling::Users;
-
-/// The release without security.
-const RELEASE: &str = "c11ec70";
 
 fn set(launch: &mut switchboard_test_kit::Launch, name: &str, value: &str) {
     launch.environment.retain(|(variable, _)| variable != name);
@@ -17,15 +12,11 @@ fn set(launch: &mut switchboard_test_kit::Launch, name: &str, value: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_released_cluster_becomes_secured_and_nobody_notices() {
-    let Some(program) = released_program(RELEASE) else {
-        return;
-    };
+async fn a_running_cluster_becomes_secured_and_nobody_notices() {
     let mut cluster = Cluster::found(3);
-    // Services send their key from the beginning. The released program ignores it.
+    // Services send their key from the beginning. A process without security ignores it.
     let key = random_text();
     cluster.http = cluster.http.with_key(&key);
-    cluster.program = program;
     let users = Users::start(&mut cluster, [&[]; 3], 3).await;
 
     let files = [("cluster-secret", random_text()), ("first-key", key)].map(|(name, text)| {
@@ -34,7 +25,6 @@ async fn a_released_cluster_becomes_secured_and_nobody_notices() {
     });
     users
         .replace_all(&mut cluster, |launch| {
-            launch.program = PROGRAM.into();
             set(launch, "SWITCHBOARD_CLUSTER_SECRET_FILE", &files[0]);
             set(launch, "SWITCHBOARD_FIRST_KEY_FILE", &files[1]);
             set(launch, "SWITCHBOARD_INSECURE", "yes");
@@ -64,14 +54,9 @@ async fn a_released_cluster_becomes_secured_and_nobody_notices() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_that_migrates_speaks_with_released_ones_in_both_directions() {
-    let Some(program) = released_program(RELEASE) else {
-        return;
-    };
+async fn a_process_that_migrates_speaks_with_unsecured_ones_in_both_directions() {
     let mut cluster = Cluster::found(1);
-    cluster.program = program;
     cluster.start_all(&[], 1).await;
-    cluster.program = PROGRAM.into();
     cluster.set_file(
         "SWITCHBOARD_CLUSTER_SECRET_FILE",
         "cluster-secret",

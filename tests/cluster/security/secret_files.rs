@@ -2,10 +2,10 @@
 //! last admin key.
 
 use serde_json::json;
-use switchboard_test_kit::{PusherApp, arguments, released_program};
+use switchboard_test_kit::{PusherApp, arguments};
 
 use super::{random_text, replace};
-use crate::harness::{Cluster, PROGRAM, eventually, verb};
+use crate::harness::{Cluster, eventually, verb};
 use crate::released::rolling;
 
 const COMMENT: &str = "# managed by our configuration tool, do not edit";
@@ -41,61 +41,15 @@ async fn trigger(api: &str) -> (u16, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_took_a_comment_for_its_secret_upgrades_and_keeps_its_apps() {
-    let Some(program) = released_program("15d2877") else {
-        return;
-    };
-    let (mut cluster, secret) = (Cluster::secured(2), random_text());
-    let file = cluster.file("cluster-secret");
-    replace(&file, &format!("{COMMENT}\n{secret}\n"));
-    cluster.program = program;
-    cluster.start_all(&[], 1).await;
-    cluster.wait_for_key(&cluster.http).await;
-    assert_eq!(
-        cluster
-            .http
-            .post(&cluster.node(1).api(), "/v1/apps", APP.definition())
-            .await
-            .status,
-        201
-    );
-    let works = async |cluster: &Cluster| {
-        cluster.wait_ready().await;
-        for api in cluster.apis() {
-            eventually("the app works", async || {
-                (trigger(&api).await.0 == 200).then_some(())
-            })
-            .await;
-        }
-    };
-    for id in [1, 2] {
-        rolling::replace(cluster.nodes.get_mut(&id).unwrap(), |launch| {
-            launch.program = PROGRAM.into()
-        })
-        .await;
-        works(&cluster).await;
-    }
-    rolling::replace(cluster.gateways.get_mut("gw-1").unwrap(), |launch| {
-        launch.program = PROGRAM.into()
-    })
-    .await;
-    works(&cluster).await;
-    assert!(
-        cluster
-            .node(1)
-            .log()
-            .contains("move the comment below the secret")
-    );
+async fn a_comment_is_no_cluster_secret() {
+    let cluster = Cluster::found(1);
+    let file = cluster.file("comment");
+    std::fs::write(&file, COMMENT).unwrap();
 
-    let alone = cluster.file("comment");
-    std::fs::write(&alone, COMMENT).unwrap();
-    let flags = arguments::gateway("gw-2", &cluster.gateway_ip("gw-2"), &[cluster.peer(1)]);
+    let flags = arguments::gateway("gw-1", &cluster.gateway_ip("gw-1"), &[cluster.peer(1)]);
     let words: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let refused = verb(
-        &words,
-        &[("SWITCHBOARD_CLUSTER_SECRET_FILE", alone.to_str().unwrap())],
-    )
-    .await;
+    let variable = ("SWITCHBOARD_CLUSTER_SECRET_FILE", file.to_str().unwrap());
+    let refused = verb(&words, &[variable]).await;
     assert!(
         refused.code != 0 && refused.err.contains("a comment is none"),
         "{refused:?}"

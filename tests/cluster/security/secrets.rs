@@ -18,7 +18,9 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Http, Process, Socket, eventually, in_time, verb};
+use crate::harness::{
+    Cluster, CustomSession, Http, Process, SYNC, Socket, eventually, in_time, verb,
+};
 use crate::waiting::{gateway, reason};
 
 /// Part of the webhook's URL. It shows that a search of the files can find something.
@@ -350,16 +352,13 @@ async fn use_callbacks(
     let open =
         json!({ "gateway": "own", "nonce": "n", "lease_ms": 60_000, "deliver_url": deliver_url });
     let opened = caller
-        .ask(Method::POST, &api, "/v1/sessions", Some(open))
+        .ask(Method::POST, &api, SYNC, Some(open.clone()))
         .await;
-    let path = format!(
-        "/v1/sessions/{}/batch",
-        opened["session"]
-            .as_str()
-            .unwrap_or_else(|| panic!("{opened}"))
-    );
+    let session = CustomSession::new(&cluster.http, open, &opened);
     let ops = json!({ "seq": 1, "ops": [{ "op": "register", "serial": 1, "user": "elsewhere" }] });
-    caller.ask(Method::POST, &api, &path, Some(ops)).await;
+    caller
+        .ask(Method::POST, &api, SYNC, Some(session.request(ops)))
+        .await;
     let push = Some(json!({ "data": 1 }));
     caller
         .ask(

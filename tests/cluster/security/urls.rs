@@ -11,7 +11,7 @@ use switchboard_test_kit::{PusherApp, PusherSocket};
 use tokio::sync::mpsc;
 
 use super::{random_text, replace};
-use crate::harness::{Cluster, eventually, in_time};
+use crate::harness::{Cluster, CustomSession, SYNC, eventually, in_time};
 
 const PASSWORD: &str = "password-of-the-receiver";
 const APP: PusherApp = PusherApp {
@@ -55,27 +55,25 @@ async fn register(cluster: &Cluster, url: &str, nth: u32) {
         ),
         ("/v1/apps", app),
         (
-            "/v1/sessions",
-            json!({ "gateway": format!("own-{nth}"), "lease_ms": 60_000, "deliver_url": format!("{url}/own-{nth}") }),
+            SYNC,
+            json!({ "gateway": format!("own-{nth}"), "nonce": "n", "lease_ms": 60_000, "deliver_url": format!("{url}/own-{nth}") }),
         ),
     ] {
-        let answer = cluster.http.post(&cluster.node(1).api(), path, body).await;
+        let answer = cluster
+            .http
+            .post(&cluster.node(1).api(), path, body.clone())
+            .await;
+        let status = if path == SYNC { 200 } else { 201 };
         assert!(
-            answer.status == 201 && !answer.body.to_string().contains(PASSWORD),
+            answer.status == status && !answer.body.to_string().contains(PASSWORD),
             "{path}: {}",
             answer.body
         );
-        if let Some(session) = answer.body["session"].as_str() {
+        if path == SYNC {
+            let session = CustomSession::new(&cluster.http, body, &answer.body);
             let ops =
                 json!({ "seq": 1, "ops": [{ "op": "register", "serial": 1, "user": "bob" }] });
-            cluster
-                .http
-                .post(
-                    &cluster.node(1).api(),
-                    &format!("/v1/sessions/{session}/batch"),
-                    ops,
-                )
-                .await;
+            session.batch(&cluster.node(1).api(), ops).await;
         }
     }
 }

@@ -56,7 +56,7 @@ async fn term_and_sessions(cluster: &Cluster) -> (Value, Vec<Value>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_storm_of_more_clients_than_files_costs_no_election_and_no_lease() {
     const FILES: usize = 512;
-    switchboard::net::raise_open_files_limit();
+    switchboard_runtime::net::raise_open_files_limit();
     let mut cluster = Cluster::for_hosts();
     for place in HOSTS {
         let mut launch = cluster.host_launch(place, &cluster.peers());

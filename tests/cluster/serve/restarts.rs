@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
+use switchboard_test_kit::released_program;
 
 use super::{HOSTS, key};
-use crate::harness::{Cluster, Load, Process, Socket, eventually};
+use crate::harness::{Cluster, Load, PROGRAM, Process, Socket, eventually};
 use crate::released::rolling::replace;
 use crate::security::traffic::{PushFailure, Traffic};
 
@@ -70,9 +71,9 @@ async fn the_only_gateway_with_a_url_gets_no_more_than_its_share() {
     assert_eq!(redirected, 10);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restart_of_one_host_after_the_other_loses_no_push_and_no_write() {
-    let mut cluster = Cluster::for_hosts();
+/// Starts the hosts and a gateway with the cluster's program, and restarts each host with today's
+/// program while pushes and registrations go on.
+async fn restart_hosts_under_load(mut cluster: Cluster) {
     cluster.set("SWITCHBOARD_DRAIN", "60s");
     cluster.set("SWITCHBOARD_DRAIN_JITTER", "1s");
     cluster.set("SWITCHBOARD_DRAIN_GRACE", "20s");
@@ -86,7 +87,10 @@ async fn a_restart_of_one_host_after_the_other_loses_no_push_and_no_write() {
     let traffic = Traffic::start(&cluster, "alice", apis.clone(), &hosts).await;
     let load = Load::start_with(&cluster.http, &apis, 1);
     for place in HOSTS {
-        replace(cluster.host_mut(place), |_| {}).await;
+        replace(cluster.host_mut(place), |launch| {
+            launch.program = PROGRAM.into()
+        })
+        .await;
         cluster.http.wait_ready(&cluster.host(place).api()).await;
         traffic.more(5).await;
         load.more(5).await;
@@ -96,6 +100,21 @@ async fn a_restart_of_one_host_after_the_other_loses_no_push_and_no_write() {
     assert_eq!(traffic.finish().await, Vec::<PushFailure>::new());
     cluster.assert_all_online(&load.finish().await).await;
     cluster.check().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restart_of_one_host_after_the_other_loses_no_push_and_no_write() {
+    restart_hosts_under_load(Cluster::for_hosts()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upgrade_of_one_host_after_the_other_loses_no_push_and_no_write() {
+    let Some(released) = released_program() else {
+        return;
+    };
+    let mut cluster = Cluster::for_hosts();
+    cluster.program = released;
+    restart_hosts_under_load(cluster).await;
 }
 
 /// The steps of "Even out the clients" in the manual.

@@ -1,9 +1,11 @@
 //! Start of hosts: their secrets, their help, and the growth of one machine.
 
 use serde_json::json;
+use switchboard_test_kit::released_program;
 
 use super::{HOSTS, key};
-use crate::harness::{Cluster, Http, Process, eventually, verb};
+use crate::harness::{Cluster, Http, PROGRAM, Process, eventually, verb};
+use crate::released::rolling::replace;
 
 const TOKEN_SECRET: &str = "SWITCHBOARD_CLIENT_TOKEN_HMAC_SECRET_FILE";
 
@@ -152,7 +154,7 @@ async fn one_machine_grows_to_three_with_its_data_and_its_secrets() {
     let mut alone = Process::launched(launch).await;
     let api = alone.api();
     Http::default().wait_ready(&api).await;
-    assert_eq!(alone.ready()["role"], "standalone");
+    assert_eq!(alone.ready()["role"], "serve");
 
     let data = cluster.file(&key(1));
     let first_key = std::fs::read_to_string(data.join("first.key")).unwrap();
@@ -190,16 +192,85 @@ async fn one_machine_grows_to_three_with_its_data_and_its_secrets() {
     assert!(alone.log().contains("`switchboard serve --nodes`"));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_of_a_released_standalone_opens_in_place() {
+    let Some(released) = released_program() else {
+        return;
+    };
+    let mut cluster = Cluster::found(1);
+    cluster.program = released;
+    let mut launch = cluster.host_launch(1, &[]);
+    launch.arguments.retain(|flag| !flag.starts_with("--nodes"));
+    launch.arguments[0] = String::from("standalone");
+    let process = Process::launched(launch).await;
+    let api = process.api();
+    let name = process.ready()["id"].clone();
+    cluster.gateways.insert(key(1), process);
+    Http::default().wait_ready(&api).await;
+
+    let data = cluster.file(&key(1));
+    let secrets = || {
+        ["first.key", "cluster.secret", "token.secret"]
+            .map(|name| std::fs::read_to_string(data.join(name)).unwrap())
+    };
+    let before = secrets();
+    cluster.http = cluster.http.with_key(before[0].trim());
+    for command in [
+        "bans add mallory",
+        "messages rules set news --topics news",
+        "push topic news --data 7",
+    ] {
+        let words: Vec<&str> = command.split(' ').chain(["--api", &api]).collect();
+        let done = cluster.verb(&words).await;
+        assert_eq!(done.code, 0, "{done:?}");
+    }
+
+    replace(cluster.host_mut(1), |launch| {
+        launch.program = PROGRAM.into();
+        launch.arguments[0] = String::from("serve");
+    })
+    .await;
+    Http::default().wait_ready(&api).await;
+
+    assert_eq!(cluster.host(1).ready()["id"], name);
+    assert_eq!(secrets(), before);
+    let bans = cluster.read("/v1/bans").await;
+    assert_eq!(bans["bans"][0]["user"], "mallory", "{bans}");
+    let news = cluster.read("/v1/topics/news/messages").await;
+    assert_eq!(news["messages"][0]["data"], 7, "{news}");
+}
+
 #[tokio::test]
-async fn without_a_list_the_settings_are_those_of_standalone() {
+async fn the_errors_for_the_verb_and_the_table_standalone_name_serve() {
+    let scratch = tempfile::tempdir().unwrap();
+    let file = scratch.path().join("settings.toml");
+    std::fs::write(&file, "[standalone]\nmax = 1").unwrap();
+
+    let of_verb = verb(&["standalone", "--data-dir", "data"], &[]).await;
+    assert!(
+        of_verb.code == 2 && of_verb.err.contains("serve --data-dir data"),
+        "{of_verb:?}"
+    );
+
+    let check = ["config", "check", "--config", file.to_str().unwrap()];
+    let of_table = verb(&check, &[]).await;
+    let error = "there is no table [standalone]; there are [serve]";
+    assert!(
+        of_table.code == 2 && of_table.err.contains(error),
+        "{of_table:?}"
+    );
+}
+
+#[tokio::test]
+async fn without_a_list_the_flags_of_hosts_are_refused_and_their_variables_ignored() {
     let scratch = tempfile::tempdir().unwrap();
     let file = scratch.path().join("settings.toml");
     let data = json!(scratch.path().join("data"));
-    std::fs::write(&file, format!("[standalone]\ndata_dir = {data}\nmax = 0")).unwrap();
+    std::fs::write(&file, format!("[serve]\ndata_dir = {data}\nmax = 0")).unwrap();
     let file = file.to_str().unwrap();
 
     for (flags, code, said) in [
-        (&[][..], 2, "[standalone] max"),
+        (&[][..], 2, "[serve] max"),
         (&["--max=1"], 0, "serve: ok"),
         (&["--max=1", "--insecure"], 2, "--insecure needs the hosts"),
     ] {
@@ -216,9 +287,13 @@ async fn the_short_help_fits_one_screen_and_the_long_one_has_the_rest() {
     assert!(short.lines().count() <= 30, "{short}");
 
     let long = verb(&["serve", "--help"], &[]).await.out;
-    let of_standalone = verb(&["standalone", "--help"], &[]).await.out;
-    let is_setting = |word: &&str| word.starts_with("--") || word.starts_with("SWITCHBOARD_");
-    for setting in of_standalone.split_whitespace().filter(is_setting) {
+    for setting in [
+        "--lease",
+        "SWITCHBOARD_LEASE",
+        "--audit-keep",
+        "SWITCHBOARD_DATA_DIR",
+        "SWITCHBOARD_FIRST_KEY_FILE",
+    ] {
         assert!(long.contains(setting), "{setting}");
     }
 }

@@ -8,7 +8,6 @@ use axum::http::header::LOCATION;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use switchboard_test_kit::{RELEASES, released_program};
 
 use super::calls::{agent, echo, until_open};
 use super::driver::Driver;
@@ -257,41 +256,4 @@ async fn shrink_the_wait(driver: &mut Driver) {
         &driver.result(&open).await,
         &json!({ "outcome": "not_sent", "reason": "unreachable" }),
     );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_released_server_knows_no_calls_and_a_newer_one_takes_them() {
-    let (Some(drivers), Some(program)) = (Driver::all().await, released_program(RELEASES[2]))
-    else {
-        return;
-    };
-    let mut cluster = Cluster::start(1, 0).await;
-    cluster.start_steady_gateways(1).await;
-    cluster.program = program;
-    cluster.start_gateway("gw-2").await;
-    cluster.wait_ready().await;
-    let apis = [cluster.gateway("gw-2").api(), cluster.gateway("gw-1").api()];
-    for mut driver in drivers {
-        let mut socket = agent(&cluster, driver.name, "web").await;
-        driver.use_apis(&apis[..1]).await;
-        for (method, to) in [
-            ("service.call", driver.name),
-            ("service.call_connection", &socket.id),
-        ] {
-            let result = driver.call(method, json!([to, "e", 1])).await;
-            assert_has(
-                &result,
-                &json!({ "outcome": "not_sent", "reason": "no_calls" }),
-            );
-            assert!(
-                result["error"]["message"]
-                    .as_str()
-                    .unwrap()
-                    .contains("the server knows no calls"),
-                "{result}"
-            );
-        }
-        driver.use_apis(&apis).await;
-        assert_next_call_is_new(&mut driver, &mut socket).await;
-    }
 }

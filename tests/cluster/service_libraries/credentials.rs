@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use serde_json::{Value, json};
-use switchboard::signature::Signer;
+use switchboard_runtime::signature::Signer;
 use switchboard_test_kit::{Authority, TlsClient};
 
 use super::driver::{Driver, bytes, settings};

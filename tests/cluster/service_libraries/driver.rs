@@ -1,14 +1,14 @@
 //! Packages of the libraries, installed in clean folders, and the programs that call them.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 
 use serde_json::{Value, json};
-use switchboard_test_kit::{OwnedChild, skip_unsupported};
+use switchboard_test_kit::OwnedChild;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{ChildStdin, ChildStdout, Command};
 
-use crate::harness::packages::{Packages, project_file, run};
+use crate::harness::packages::Packages;
 use crate::harness::{in_time, patience};
 
 pub static NODE: Library = Library {
@@ -58,33 +58,6 @@ impl Driver {
             Self::start("node", Command::new("node").arg(node)),
             in_python("asyncio"),
             in_python("blocking"),
-        ])
-    }
-
-    /// Starts the drivers of a release for Node and asyncio, from its sources in `folder`.
-    pub async fn released(commit: &str, folder: &Path) -> Option<[Self; 2]> {
-        let mut python = Command::new(PYTHON.sources.folder().await?.join(".venv/bin/python"));
-        let mut git = Command::new("git");
-        git.args(["archive", "--output"])
-            .arg(folder.join("clients.tar"))
-            .args([commit, "clients"]);
-        if !git
-            .current_dir(project_file(""))
-            .output()
-            .await
-            .is_ok_and(|output| output.status.success())
-        {
-            skip_unsupported(&format!("the history lacks the release {commit}"));
-            return None;
-        }
-        run("tar -xf clients.tar", folder).await;
-        python
-            .arg(folder.join("clients/python/tests/driver.py"))
-            .env("PYTHONPATH", folder.join("clients/python/src"));
-        let node = folder.join("clients/node/test/driver.js");
-        Some([
-            Self::start("node", Command::new("node").arg(node)),
-            Self::start("asyncio", &mut python),
         ])
     }
 

@@ -298,25 +298,14 @@ async fn a_watch_has_every_event_once_across_killed_processes_and_reports_a_gap(
 async fn outlast_retention(cluster: &Cluster, api: &str, mark: &Value) {
     let session = cluster
         .http
-        .post(
-            api,
-            "/v1/sessions",
-            json!({ "gateway": "crowd", "lease_ms": 60_000 }),
-        )
-        .await
-        .body;
-    let batch = format!(
-        "/v1/sessions/{}/batch",
-        session["session"].as_str().unwrap()
-    );
+        .open_session(api, json!({ "gateway": "crowd" }))
+        .await;
     let watch = format!("/v1/watch?from_revision={}", mark.as_str().unwrap());
     let mut serials = 1..;
     eventually("the mark is compacted", async || {
         let register = |serial: u64| json!({ "op": "register", "serial": serial, "user": format!("user-{serial}") });
-        cluster
-            .http
-            .post(api, &batch, json!({ "ops": serials.by_ref().take(200).map(register).collect::<Vec<_>>() }))
-            .await;
+        let ops: Vec<_> = serials.by_ref().take(200).map(register).collect();
+        session.apply(api, json!(ops)).await;
         cluster.http.try_lines(api, &watch).await.err().filter(|status| status.starts_with("410"))
     })
     .await;

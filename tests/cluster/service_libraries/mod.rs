@@ -335,10 +335,7 @@ async fn an_empty_list_of_devices_means_every_device() {
         );
     }
     let _sockets = connect_both().await;
-    let how = switchboard_client::Disconnect {
-        devices: Vec::new(),
-        ..Default::default()
-    };
+    let how = switchboard_client::Disconnect::default();
     assert_eq!(
         switchboard_client::Client::new(&api)
             .unwrap()

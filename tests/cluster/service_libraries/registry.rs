@@ -1,28 +1,27 @@
 //! Deliveries through the registry. `examples.rs` tests its session under faults.
 
-use axum::Json;
-use axum::http::{Method, StatusCode};
+use axum::http::Method;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::driver::Driver;
-use super::inbox::Inbox;
 use super::{assert_has, patient};
-use crate::harness::{Cluster, LEASE, eventually, scaled};
+use crate::harness::{Cluster, eventually};
 
-/// Registry in a driver, with a `deliver_url` that the test serves.
+/// Registry in a driver, with its own cluster.
 struct Server {
     driver: Driver,
-    inbox: Inbox,
     cluster: Cluster,
 }
 
 impl Server {
-    /// Starts a cluster, and registers one user for each kind of client that the drivers have.
+    /// Starts a cluster, and registers a plain client and one that acknowledges.
     async fn start(mut driver: Driver) -> Self {
-        let (cluster, inbox) = (Cluster::start(1, 0).await, Inbox::open().await);
-        let lease = scaled(LEASE * 4).as_millis().min(60_000);
-        let settings = json!({ "apis": cluster.apis(), "gateway": "own", "deliver_url": inbox.url, "lease_ms": lease });
+        let mut cluster = Cluster::start(1, 0).await;
+        cluster.start_steady_gateways(1).await;
+
+        let apis = [cluster.gateway("gw-1").api()];
+        let settings = json!({ "apis": apis, "gateway": "own", "lease_ms": 60_000 });
         driver.call_with("registry.new", json!([]), settings).await;
         // Each of these would make the cluster refuse the operations of all users.
         for options in [json!({ "max": 0 }), json!({ "policy": "newest" })] {
@@ -33,7 +32,7 @@ impl Server {
                 "argument"
             );
         }
-        for kind in ["plain", "acks", "silent"] {
+        for kind in ["plain", "acks"] {
             let options =
                 json!({ "policy": "newest_wins", "device": kind, "meta": { "kind": kind } });
             assert_eq!(
@@ -43,24 +42,16 @@ impl Server {
                 true
             );
         }
-        Self {
-            driver,
-            inbox,
-            cluster,
-        }
+        Self { driver, cluster }
     }
 
-    /// Posts to the API, passes the resulting request to the registry, and returns the answer.
-    async fn post(&mut self, path: &str, key: &str, body: Value) -> Value {
-        let (api, headers) = (self.cluster.node(1).api(), [("idempotency-key", key)]);
-        let posted = self
-            .cluster
-            .http
-            .send(Method::POST, &api, path, &headers, Some(&body));
-        tokio::join!(posted, pass_on(&mut self.inbox, &mut self.driver))
-            .0
-            .unwrap()
-            .body
+    /// Posts to the API of the node, and returns the answer.
+    async fn post(&self, path: &str, key: &str, body: Value) -> Value {
+        let api = self.cluster.node(1).api();
+        let headers = [("idempotency-key", key)];
+        let http = &self.cluster.http;
+        let posted = http.send(Method::POST, &api, path, &headers, Some(&body));
+        posted.await.unwrap().body
     }
 
     /// Calls to clients since the last look.
@@ -115,29 +106,6 @@ impl Server {
                 ["acks", "ask", 3]
             ])
         );
-
-        // The cluster would give up at about the same time, so this push bypasses it.
-        let push =
-            json!({ "id": "m-1", "all": true, "data": 4, "ack": "client", "timeout_ms": 500 });
-        let answer = self.driver.call("registry.deliver", json!([push])).await;
-        assert_eq!(
-            answer,
-            json!({ "delivered": 2, "acked": 1, "failed": 1, "excepted": 0 })
-        );
-        assert_eq!(self.calls().await.as_array().unwrap().len(), 3);
-    }
-
-    async fn miss_a_push(&mut self) {
-        let api = self.cluster.node(1).api();
-        let pushed =
-            self.cluster
-                .http
-                .post(&api, "/v1/users/acks/push", patient(json!({ "data": 5 })));
-        tokio::join!(pushed, async {
-            self.inbox.next().await.answer(StatusCode::BAD_GATEWAY)
-        });
-        pass_on(&mut self.inbox, &mut self.driver).await;
-        assert_eq!(self.next_calls().await, json!([["acks", "missed"]]));
     }
 
     /// Pushes to new users with the default policy, each right after the wait for its socket.
@@ -214,7 +182,6 @@ impl Server {
             .http
             .post(&api, "/v1/users/plain/disconnect", how)
             .await;
-        pass_on(&mut self.inbox, &mut self.driver).await;
         assert_eq!(
             self.next_calls().await,
             json!([["plain", "close", 4321, "adiós"]])
@@ -228,17 +195,8 @@ impl Server {
     }
 }
 
-/// Lets the registry answer the next request to its `deliver_url`.
-pub(super) async fn pass_on(inbox: &mut Inbox, driver: &mut Driver) {
-    let request = inbox.next().await;
-    let answer = driver
-        .call("registry.deliver", json!([request.json()]))
-        .await;
-    request.answer(Json(answer));
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_registry_writes_once_counts_only_acknowledgements_and_tells_of_missed_pushes() {
+async fn the_registry_writes_once_and_counts_only_acknowledgements() {
     let Some([node, python, _]) = Driver::all().await else {
         return;
     };
@@ -246,7 +204,6 @@ async fn the_registry_writes_once_counts_only_acknowledgements_and_tells_of_miss
         let mut server = Server::start(driver).await;
         server.write_once().await;
         server.acknowledge().await;
-        server.miss_a_push().await;
         server.leave().await;
     }))
     .await;

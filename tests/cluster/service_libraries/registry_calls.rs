@@ -1,45 +1,38 @@
 //! Calls to the sockets of a registry, and the owner of a place that a registry can't have.
+//! The libraries' own tests of their dispatch have the limits, which the cluster would apply first.
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use switchboard_test_kit::RELEASES;
 
 use super::driver::Driver;
-use super::inbox::Inbox;
-use super::registry::pass_on;
 use super::{assert_has, patient};
-use crate::harness::{Cluster, LEASE, eventually, patience, scaled, within};
+use crate::harness::{Cluster, eventually};
 
-/// Maximum open calls of one socket, and of all sockets in these tests.
-const PER_SOCKET_MAX: usize = 512;
-const CALLS_MAX: usize = PER_SOCKET_MAX + 2;
-
-/// Registry in a driver that serves its own `deliver_url`. It calls its own clients.
+/// Registry in a driver, which calls its own clients.
 struct Server {
     driver: Driver,
     cluster: Cluster,
 }
 
+/// Starts a node and a gateway, which carries the session streams.
+async fn start_cluster() -> Cluster {
+    let mut cluster = Cluster::start(1, 0).await;
+    cluster.start_steady_gateways(1).await;
+    cluster
+}
+
 /// Creates the registry of a driver, named like the driver.
 async fn open_registry(driver: &mut Driver, cluster: &Cluster, mut settings: Value) {
-    settings["apis"] = json!(cluster.apis());
+    settings["apis"] = json!([cluster.gateway("gw-1").api()]);
     settings["gateway"] = json!(driver.name);
-    settings["lease_ms"] = json!(scaled(LEASE * 3).as_millis().min(60_000));
+    settings["lease_ms"] = json!(60_000);
     driver.call_with("registry.new", json!([]), settings).await;
 }
 
 impl Server {
     async fn start(mut driver: Driver) -> Self {
-        let (cluster, url) = (
-            Cluster::start(1, 0).await,
-            driver.call("registry.serve", json!([])).await,
-        );
-        open_registry(
-            &mut driver,
-            &cluster,
-            json!({ "deliver_url": url, "calls_max": CALLS_MAX }),
-        )
-        .await;
+        let cluster = start_cluster().await;
+        open_registry(&mut driver, &cluster, json!({})).await;
         Self { driver, cluster }
     }
 
@@ -77,23 +70,6 @@ impl Server {
             .await;
         self.expect(&json!([[user, "call", "hang"]])).await;
         open
-    }
-
-    /// Request to the `deliver_url` that bypasses the cluster, which would act on the same facts.
-    fn request(connection: &Value, event: &str, timeout_ms: u64) -> Value {
-        let (id, granted) = (&connection["id"], &connection["granted"]);
-        let call = json!({ "id": "call-1", "connection": id, "granted": granted, "event": event, "data": 1, "timeout_ms": timeout_ms });
-        json!([{ "call": call }])
-    }
-
-    async fn status(&mut self, connection: &Value, event: &str, timeout_ms: u64) -> Value {
-        self.driver
-            .call(
-                "registry.deliver",
-                Self::request(connection, event, timeout_ms),
-            )
-            .await["call"]["status"]
-            .take()
     }
 
     /// Waits for as many calls to clients as are expected, and compares them in any order.
@@ -151,13 +127,8 @@ impl Server {
     }
 
     async fn interrupt(&mut self) {
-        let (connection, aborted) = (
-            self.connect("bob", "answers").await,
-            json!(["bob", "aborted"]),
-        );
-        assert_eq!(self.status(&connection, "hang", 50).await, "timeout");
-        self.expect(&json!([["bob", "call", "hang"], aborted]))
-            .await;
+        self.connect("bob", "answers").await;
+        let aborted = json!(["bob", "aborted"]);
 
         let open = self.hang("bob").await;
         self.driver.cancel(&open).await;
@@ -173,86 +144,13 @@ impl Server {
             &self.driver.result(&open).await,
             &json!({ "outcome": "unknown", "reason": "disconnected" }),
         );
-        assert_eq!(self.status(&connection, "echo", 1000).await, "gone");
         self.expect(&json!([aborted, ["bob", "close", 4321, "bye"]]))
             .await;
-    }
-
-    /// Fills one socket, and then the server. An unregistration makes room at once.
-    async fn fill(&mut self) {
-        let (one, two) = (
-            self.connect("one", "answers").await,
-            self.connect("two", "answers").await,
-        );
-        let mut open = Vec::new();
-        for (connection, count) in [(&one, PER_SOCKET_MAX), (&two, CALLS_MAX - PER_SOCKET_MAX)] {
-            for _ in 0..count {
-                open.push(
-                    self.driver
-                        .begin(
-                            "registry.deliver",
-                            Self::request(connection, "hang", 300_000),
-                            json!({}),
-                        )
-                        .await,
-                );
-            }
-            self.expect(&json!(vec![
-                json!([
-                    if count == PER_SOCKET_MAX {
-                        "one"
-                    } else {
-                        "two"
-                    },
-                    "call",
-                    "hang"
-                ]);
-                count
-            ]))
-            .await;
-            assert_eq!(self.status(connection, "echo", 1000).await, "busy");
-        }
-        assert_has(
-            &self.call("two", "echo").await,
-            &json!({ "outcome": "not_sent", "reason": "too_many_calls" }),
-        );
-        self.driver
-            .call("registry.unregister", json!(["one"]))
-            .await;
-        self.expect(&json!(vec![json!(["one", "aborted"]); PER_SOCKET_MAX]))
-            .await;
-        assert_eq!(self.call("two", "echo").await["outcome"], "reply");
-        self.driver.call("registry.close", json!([])).await;
-        for open in &open {
-            assert_eq!(
-                self.driver.result(open).await["call"]["status"],
-                "disconnected"
-            );
-        }
-    }
-
-    /// Without a lease an exclusive user gets no call, because another server may have it.
-    async fn lose_the_lease(&mut self) {
-        let (connection, mut answered) = (self.connect("eve", "answers").await, 0);
-        self.cluster.node(1).freeze();
-        within(
-            scaled(LEASE * 3) + patience(),
-            "the lease is over",
-            async || {
-                let status = self.status(&connection, "echo", 300_000).await;
-                answered += usize::from(status == "answered");
-                (status == "fenced").then_some(())
-            },
-        )
-        .await;
-        self.expect(&json!(vec![json!(["eve", "call", "echo"]); answered]))
-            .await;
-        self.cluster.node(1).thaw();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_registry_passes_calls_on_and_ends_them_in_every_way() {
+async fn the_registry_passes_calls_on_and_ends_them_with_their_caller_or_socket() {
     let Some([node, python, _]) = Driver::all().await else {
         return;
     };
@@ -260,50 +158,8 @@ async fn the_registry_passes_calls_on_and_ends_them_in_every_way() {
         let mut server = Server::start(driver).await;
         server.answer().await;
         server.interrupt().await;
-        server.fill().await;
     }))
     .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_registry_without_a_lease_writes_no_call() {
-    let Some([node, python, _]) = Driver::all().await else {
-        return;
-    };
-    join_all([node, python].map(async |driver| Server::start(driver).await.lose_the_lease().await))
-        .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_released_registry_takes_no_calls_and_writes_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(drivers) = Driver::released(RELEASES[2], folder.path()).await else {
-        return;
-    };
-    let cluster = Cluster::start(1, 0).await;
-    for mut driver in drivers {
-        let (mut inbox, api, user) = (Inbox::open().await, cluster.node(1).api(), driver.name);
-        open_registry(&mut driver, &cluster, json!({ "deliver_url": inbox.url })).await;
-        driver
-            .call_with(
-                "registry.connect",
-                json!([user, "acks"]),
-                json!({ "policy": "newest_wins" }),
-            )
-            .await;
-        let path = format!("/v1/users/{user}/call");
-        let called = cluster
-            .http
-            .post(&api, &path, json!({ "event": "e", "data": 1 }));
-        let (answer, ()) = tokio::join!(called, pass_on(&mut inbox, &mut driver));
-        assert_eq!(
-            [&answer.body["reason"], &answer.body["error"]["applied"]],
-            ["no_calls", "no"],
-            "{}",
-            answer.body
-        );
-        assert_eq!(driver.call("registry.calls", json!([])).await, json!([]));
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -311,18 +167,10 @@ async fn the_loser_of_a_room_learns_the_url_of_its_owner() {
     let Some([mut node, mut python, _]) = Driver::all().await else {
         return;
     };
-    let cluster = Cluster::start(1, 0).await;
+    let cluster = start_cluster().await;
     for driver in [&mut node, &mut python] {
-        let (deliver_url, url) = (
-            driver.call("registry.serve", json!([])).await,
-            format!("wss://{}.example/ws", driver.name),
-        );
-        open_registry(
-            driver,
-            &cluster,
-            json!({ "deliver_url": deliver_url, "url": url }),
-        )
-        .await;
+        let url = format!("wss://{}.example/ws", driver.name);
+        open_registry(driver, &cluster, json!({ "url": url })).await;
     }
     let mut drivers = [&mut node, &mut python];
     for room in ["room:1", "room:2"] {

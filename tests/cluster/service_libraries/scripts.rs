@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use switchboard_test_kit::{RELEASES, released_program};
 use tokio::process::Command;
 
 use super::driver::{NODE, PYTHON};
@@ -20,7 +19,7 @@ async fn run_with_cluster(script: &mut Command) {
     .await;
 }
 
-/// Runs a script with a new cluster in which two gateways refuse gathered requests.
+/// Runs a script with a new cluster in which one gateway refuses large gathered requests.
 async fn run_with_mixed_cluster(script: &mut Command) {
     let mut cluster = Cluster::start(1, 0).await;
     cluster.start_steady_gateways(1).await;
@@ -28,11 +27,6 @@ async fn run_with_mixed_cluster(script: &mut Command) {
         .start_gateway_with("gw-2", &["--push-items-max=3"])
         .await;
     script.env("LIMITED_API", cluster.gateway("gw-2").api());
-    if let Some(program) = released_program(RELEASES[2]) {
-        cluster.program = program;
-        cluster.start_gateway("gw-3").await;
-        script.env("RELEASED_API", cluster.gateway("gw-3").api());
-    }
     cluster.wait_ready().await;
     run_with(
         &cluster,

@@ -1,11 +1,10 @@
 //! A session outlives its carriers, and ends with its process.
 
 use serde_json::{Value, json};
-use switchboard_test_kit::released_program;
 
 use super::LONG_MS;
 use super::process::Stream;
-use crate::harness::{Cluster, PROGRAM, eventually};
+use crate::harness::{Cluster, eventually};
 
 /// Pushes to ann through an API, and expects the message on this stream.
 async fn reaches(cluster: &Cluster, api: &str, stream: &mut Stream) {
@@ -53,7 +52,7 @@ async fn a_session_moves_300_times_and_no_earlier_attachment_returns_or_ends_it(
     let mut late = Stream::open(&cluster, "gw-1").await;
     assert_eq!(late.attach("chat", 299, Some(&next.session)).await.0, 412);
     let mut stranger = Stream::open(&cluster, "gw-1").await;
-    let body = json!({ "gateway": "chat", "nonce": "other", "attachment": 999, "session": next.session, "lease_ms": 60_000 });
+    let body = json!({ "gateway": "chat", "nonce": "other", "attachment": 999, "kinds": true, "session": next.session, "lease_ms": 60_000 });
     assert_eq!(stranger.request("attach", body).await.0, 409);
 
     // These learn the attachment from a snapshot.
@@ -96,8 +95,8 @@ async fn a_lost_carrier_takes_nobody_offline_and_its_losses_are_told() {
     assert_eq!(unanswered.response().await.status, 504);
     let mut second = first.moved(&cluster, "gw-2", ("chat", 2)).await;
     assert_eq!(
-        second.take().await["missed"],
-        json!({ "connections": ann, "topics": [], "all": false })
+        second.take().await,
+        json!({ "kind": "missed", "connections": ann, "topics": [], "all": false })
     );
 
     cluster.gateway("gw-2").freeze();
@@ -112,7 +111,7 @@ async fn a_lost_carrier_takes_nobody_offline_and_its_losses_are_told() {
     assert!(lost.status >= 503, "{}", lost.body);
     let mut third = second.moved(&cluster, "gw-3", ("chat", 3)).await;
     drop(second);
-    while third.take().await["missed"]["topics"] != json!(["room"]) {}
+    while third.take().await["topics"] != json!(["room"]) {}
     cluster.gateway("gw-2").thaw();
     let has_ended = async || {
         cluster
@@ -237,49 +236,4 @@ async fn an_attachment_outlasts_a_restart_of_the_directory_from_its_snapshot() {
     cluster.nodes.get_mut(&1).unwrap().restart().await;
     cluster.wait_ready().await;
     reaches(&cluster, &api, &mut stream).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_first_stream_waits_for_gateways_of_earlier_releases_and_then_keeps_them_out() {
-    let Some(old) = released_program("ab09c496") else {
-        return;
-    };
-    let mut cluster = Cluster::start(1, 1).await;
-    cluster.program = old;
-    cluster.start_gateway("gw-9").await;
-    cluster.program = PROGRAM.into();
-    cluster.wait_ready().await;
-    let (status, refusal) = Stream::open(&cluster, "gw-1")
-        .await
-        .attach("chat", 1, None)
-        .await;
-    assert!(
-        status == 400
-            && refusal
-                .to_string()
-                .contains("gateway gw-9: an earlier release"),
-        "{refusal}"
-    );
-    cluster.gateways.get_mut("gw-9").unwrap().kill();
-    let mut number = 1;
-    eventually("a stream is attached", async || {
-        number += 1;
-        (Stream::open(&cluster, "gw-1")
-            .await
-            .attach("chat", number, None)
-            .await
-            .0
-            == 200)
-            .then_some(())
-    })
-    .await;
-    let old = cluster.gateways.get_mut("gw-9").unwrap();
-    old.allow_undecodable_frames();
-    assert_ne!(old.run_again().await, 0);
-    assert!(
-        old.log()
-            .contains("gateway gw-9 runs a release without session streams"),
-        "{}",
-        old.log()
-    );
 }

@@ -1,7 +1,7 @@
 //! Options of a `deliver_url`: signatures, batches, and the warning about a shared one.
 
 use serde_json::{Value, json};
-use switchboard::signature::Signer;
+use switchboard_runtime::signature::Signer;
 
 use super::LONG_MS;
 use crate::harness::Cluster;
@@ -38,9 +38,13 @@ async fn all_requests_are_signed_and_a_batch_is_one_request() {
         .body()
         .await["session"]
         .take();
-    let register = json!({ "ops": [{ "op": "register", "serial": 1, "user": "ann" }] });
-    let path = format!("/v1/sessions/{}/batch", sync["session"].as_str().unwrap());
-    let ann = cluster.begin(&api, &path, register).body().await["results"][0]["connection"].take();
+    let mut register = sync.clone();
+    register["ops"] = json!([{ "op": "register", "serial": 1, "user": "ann" }]);
+    let ann = cluster
+        .begin(&api, "/v1/sessions:sync", register)
+        .body()
+        .await["results"][0]["connection"]
+        .take();
 
     let items: Vec<_> = (0..100)
         .map(|n| json!({ "user": "ann", "data": n, "timeout_ms": LONG_MS }))
@@ -99,31 +103,24 @@ async fn all_requests_are_signed_and_a_batch_is_one_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_live_sessions_with_one_url_are_named_in_the_response_and_by_check() {
     let (cluster, inbox) = (Cluster::start(1, 0).await, Inbox::open().await);
-    let open = async |path: &str, name: &str, url: String| {
+    let open = async |name: &str, url: String| {
         let body =
             json!({ "gateway": name, "nonce": name, "lease_ms": 60_000, "deliver_url": url });
         cluster
             .http
-            .post(&cluster.node(1).api(), path, body)
+            .post(&cluster.node(1).api(), "/v1/sessions:sync", body)
             .await
             .body["warning"]
             .take()
     };
+    assert_eq!(open("a", format!("{}/in", inbox.url)).await, Value::Null);
     assert_eq!(
-        open("/v1/sessions:sync", "a", format!("{}/in", inbox.url)).await,
-        Value::Null
-    );
-    assert_eq!(
-        open("/v1/sessions", "other", format!("{}/other", inbox.url)).await,
+        open("other", format!("{}/other", inbox.url)).await,
         Value::Null
     );
     assert_eq!(cluster.check().await["warnings"], json!([]));
-    for (path, name, others) in [
-        ("/v1/sessions:sync", "b", "that of a,"),
-        ("/v1/sessions", "c", "that of a, b,"),
-    ] {
+    for (name, others) in [("b", "that of a,"), ("c", "that of a, b,")] {
         let warning = open(
-            path,
             name,
             format!("{}/in", inbox.url.replace("://", &format!("://{name}:p@"))),
         )

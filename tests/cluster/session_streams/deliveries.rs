@@ -147,7 +147,7 @@ async fn pushes_of_a_stream_keep_their_order_beside_a_stalled_receiver_which_is_
         Stream::start(&cluster, "gw-2", "c").await,
     );
     reader.register(&["ann"], &["room"]).await;
-    let bob = stalled.register(&["bob"], &[]).await;
+    stalled.register(&["bob"], &[]).await;
     for n in 0..900 {
         let mut push = [
             json!({ "user": "bob" }),
@@ -180,7 +180,9 @@ async fn pushes_of_a_stream_keep_their_order_beside_a_stalled_receiver_which_is_
     for n in (0..900).filter(|n| n / 10 % 3 == 0) {
         assert_eq!(stalled.take().await["data"], n);
     }
-    assert_eq!(stalled.take().await["missed"]["connections"], json!(bob));
+    // All of these pushes have arrived, so the notice names nobody.
+    let nobody = json!({ "kind": "missed", "connections": [], "topics": [], "all": false });
+    assert_eq!(stalled.take().await, nobody);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -205,7 +207,7 @@ async fn a_process_gets_messages_of_its_own_cancellations_and_releases() {
     let body = stream.take().await;
     assert_eq!(
         body,
-        json!({ "id": body["id"], "session": stream.session, "event": "note", "data": 1, "timeout_ms": 59_900 })
+        json!({ "kind": "session", "id": body["id"], "session": stream.session, "event": "note", "data": 1, "timeout_ms": 59_900 })
     );
     assert_eq!(push.body().await["delivered"], 1);
     let gateways = cluster.http.get(&api, "/v1/gateways").await.body;
@@ -229,10 +231,7 @@ async fn a_process_gets_messages_of_its_own_cancellations_and_releases() {
         json!({ "event": "run", "timeout_ms": LONG_MS }),
     );
     let frame = stream.frame("deliver").await;
-    assert!(
-        frame["body"]["call"]["connection"] == ann[0]
-            && frame["body"]["call"]["granted"].as_u64() > Some(0)
-    );
+    assert!(frame["body"]["connection"] == ann[0] && frame["body"]["granted"].as_u64() > Some(0));
     drop(call);
     assert_eq!(stream.frame("cancel").await["re"], frame["seq"]);
 
@@ -243,7 +242,7 @@ async fn a_process_gets_messages_of_its_own_cancellations_and_releases() {
     );
     assert_eq!(
         stream.take().await,
-        json!({ "type": "release", "connection": ann[0], "code": 4500, "reason": "bye" })
+        json!({ "kind": "release", "connection": ann[0], "code": 4500, "reason": "bye" })
     );
     assert_eq!(
         cluster.http.get(&api, "/v1/cluster/pushes").await.body["without_deliver_url"],
@@ -293,12 +292,10 @@ async fn a_reply_beyond_the_limits_of_a_parser_spoils_no_result_of_its_process()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_that_asks_gets_the_kind_of_each_delivery_and_no_disguise() {
+async fn a_process_gets_the_kind_of_each_delivery() {
     let cluster = Cluster::start(1, 1).await;
     let api = cluster.node(1).api();
-    let mut stream = Stream::open(&cluster, "gw-1").await;
-    stream.options = json!({ "kinds": true });
-    let mut stream = stream.attached("a", 1, None).await;
+    let mut stream = Stream::start(&cluster, "gw-1", "a").await;
     let connections = stream.register(&["ann", "bob"], &["room", "hall"]).await;
     let (ann, bob) = (&connections[0], &connections[1]);
 
@@ -337,11 +334,11 @@ async fn a_process_that_asks_gets_the_kind_of_each_delivery_and_no_disguise() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_kinds_a_late_push_to_a_client_is_missed_only_if_its_stream_ends() {
+async fn a_late_push_to_a_client_is_missed_only_if_its_stream_ends() {
     let cluster = Cluster::start(1, 1).await;
     let mut sender = Stream::start(&cluster, "gw-1", "sender").await;
-    let mut staying = subscriber_with_kinds(&cluster, "staying").await;
-    let moving = subscriber_with_kinds(&cluster, "moving").await;
+    let mut staying = subscriber(&cluster, "staying").await;
+    let moving = subscriber(&cluster, "moving").await;
 
     // The stall of both receivers ends these pushes.
     for mut push in [json!({ "topic": "room" }), json!({ "user": "staying" })] {
@@ -357,15 +354,12 @@ async fn with_kinds_a_late_push_to_a_client_is_missed_only_if_its_stream_ends() 
 
     let mut next = moving.moved(&cluster, "gw-1", ("moving", 2)).await;
     drop(moving);
-    assert_eq!(next.take().await["missed"]["topics"][0], "room");
+    assert_eq!(next.take().await["topics"][0], "room");
 }
 
 /// Process with one user of the same name, and with the topic `room`.
-async fn subscriber_with_kinds(cluster: &Cluster, name: &str) -> Stream {
-    let mut stream = Stream::open(cluster, "gw-1").await;
-    stream.options = json!({ "kinds": true });
-
-    let mut stream = stream.attached(name, 1, None).await;
+async fn subscriber(cluster: &Cluster, name: &str) -> Stream {
+    let mut stream = Stream::start(cluster, "gw-1", name).await;
     stream.register(&[name], &["room"]).await;
     stream
 }

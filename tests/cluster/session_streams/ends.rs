@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use switchboard_test_kit::released_program;
 
 use super::process::Stream;
-use crate::harness::{Cluster, LEASE, PROGRAM, Socket, eventually, in_time, let_pass, scaled};
+use crate::harness::{Cluster, LEASE, Socket, eventually, in_time, let_pass, scaled};
 use crate::logout::{path_of, token_secret};
 use crate::tenancy::create_app;
 
@@ -151,7 +151,7 @@ async fn each_end_of_a_server_has_its_cause_and_a_replay_counts_none_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_knows_of_a_revoked_key_and_a_release_can_replay_that_end() {
-    let Some(released) = released_program("bd4421c0") else {
+    let Some(released) = released_program() else {
         return;
     };
     let mut cluster = Cluster::start_secured(3, 1).await;
@@ -281,12 +281,14 @@ async fn users_of_gateways_have_the_same_causes_and_count_for_no_server() {
     post(&cluster, "/v1/users/ann/logout").await;
     expect_end(&cluster, "ann", "closed", "logged_out").await;
 
-    let open = json!({ "gateway": "custom", "lease_ms": 60_000 });
-    let opened = send(&cluster, Method::POST, "/v1/sessions", open).await;
-    let batch = format!("/v1/sessions/s-{}/batch", opened["epoch"]);
+    let api = cluster.node(1).api();
+    let session = cluster
+        .http
+        .open_session(&api, json!({ "gateway": "custom" }))
+        .await;
     let register = json!({ "ops": [{ "op": "register", "serial": 1, "user": "bob" }] });
     let unregister = json!({ "ops": [{ "op": "unregister", "serial": 1 }] });
-    send(&cluster, Method::POST, &batch, register).await;
+    session.batch(&api, register).await;
     send(
         &cluster,
         Method::PUT,
@@ -294,7 +296,7 @@ async fn users_of_gateways_have_the_same_causes_and_count_for_no_server() {
         json!({ "timeout_ms": 0 }),
     )
     .await;
-    send(&cluster, Method::POST, &batch, unregister).await;
+    session.batch(&api, unregister).await;
     expect_end(&cluster, "bob", "kicked", "banned").await;
 
     until_metric(&cluster, DISCONNECTS, 0).await;
@@ -341,51 +343,6 @@ async fn the_drain_of_a_server_ends_with_it_and_that_of_a_carrier_counts_streams
     ] {
         until_metric(&cluster, name, value).await;
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgrade_lifts_the_drains_of_former_servers_and_keeps_those_of_gateways() {
-    const GATEWAY: &str = "gw-2-20270101";
-    const SERVER: &str = "web-3-4711-9f2c01ab";
-    let Some(released) = released_program("bd4421c0") else {
-        return;
-    };
-    let mut cluster = Cluster::found(1);
-    cluster.program = released;
-    cluster.start_node(1).await;
-    cluster.program = PROGRAM.into();
-    cluster.start_gateway("gw-1").await;
-    cluster.wait_ready().await;
-
-    let mut chat = Stream::open(&cluster, "gw-1").await;
-    chat.options = json!({ "nonce": "0b1e5c52-7d0e-4c59-9b57-3f0f6f1d2a44" });
-    close(chat.attached(SERVER, 1, None).await).await;
-    let open = json!({ "gateway": GATEWAY, "lease_ms": 60_000 });
-    let opened = send(&cluster, Method::POST, "/v1/sessions", open).await;
-    let session = format!("/v1/sessions/s-{}", opened["epoch"]);
-    send(&cluster, Method::DELETE, &session, Value::Null).await;
-    for name in [GATEWAY, SERVER] {
-        post(&cluster, &format!("/v1/gateways/{name}/drain")).await;
-    }
-    assert_eq!(drained_absent(&cluster).await, [GATEWAY, SERVER]);
-
-    let carrier = cluster.gateway("gw-1").api();
-    let history = cluster.http.get(&carrier, "/v1/users/ann/history").await;
-    assert_eq!(history.status, 200);
-    assert_eq!(history.body.get("ban"), None, "the node does not say");
-
-    // After a snapshot, only its name and its nonce are left of the server.
-    post(&cluster, "/v1/cluster/snapshot").await;
-    let node = cluster.nodes.get_mut(&1).unwrap();
-    node.kill();
-    node.launch().program = PROGRAM.into();
-    node.restart().await;
-    cluster.wait_ready().await;
-
-    eventually("only the gateway is drained", async || {
-        (drained_absent(&cluster).await == [GATEWAY]).then_some(())
-    })
-    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

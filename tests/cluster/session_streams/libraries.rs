@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use switchboard_test_kit::{RELEASES, installed, released_program, skip_unsupported};
+use switchboard_test_kit::{LAST_RELEASE, installed, released_program, skip_unsupported};
 use tokio::process::Command;
 
 use crate::harness::packages::{NODE_MODULES, Packages, project_file, run, run_program};
@@ -13,12 +13,6 @@ use crate::harness::{Cluster, PROGRAM};
 
 /// Time limit of a run of many cases. It only ends a hang, because each wait has its own deadline.
 const LIMIT: Duration = Duration::from_secs(300);
-
-/// Releases whose four registries have to work with this program, and beside today's registries.
-const REGISTRY_RELEASES: &[&str] = RELEASES.split_at(3).1;
-
-/// The first of them, which knows no member rules.
-const BEFORE_MEMBERS: &str = REGISTRY_RELEASES[0];
 
 /// Cases of the gate for a released registry.
 const SHORT_CASES: &str = "welcome join newest-wins empty-cluster";
@@ -78,24 +72,11 @@ impl Library {
         }
     }
 
-    /// Runs today's registry with the released programs. The case `apps` has a server with settings
-    /// that the first one lacks. Then that program is one gateway of a cluster with member rules.
-    async fn attach_to_the_releases(&self) {
-        let Some(suite) = self.suite().await else {
-            return;
-        };
-        for program in REGISTRY_RELEASES
-            .iter()
-            .copied()
-            .filter_map(released_program)
-        {
+    /// Runs today's registry with the released program. The case `apps` has a server with settings
+    /// that the first one lacks.
+    async fn attach_to_the_release(&self) {
+        if let (Some(suite), Some(program)) = (self.suite().await, released_program()) {
             pass_cases_with(&program, &suite, &["--server", self.server], "apps").await;
-        }
-
-        if let Some(program) = released_program(BEFORE_MEMBERS) {
-            let released = program.to_str().unwrap();
-            let arguments = ["--server", self.server, "--released", released];
-            pass_cases(&suite, &arguments, "member-old-carrier").await;
         }
     }
 
@@ -166,29 +147,22 @@ impl Library {
         succeed(&mut script).await;
     }
 
-    async fn pass_with_the_releases(&self, cases: &str, fleet_cases: Option<&str>) {
-        for &release in REGISTRY_RELEASES {
-            let of_members = if release == BEFORE_MEMBERS {
-                "member-old-registry"
-            } else {
-                "members"
-            };
-            self.pass_with(release, &format!("{cases} {of_members}"), fleet_cases)
-                .await;
-        }
-    }
-
-    /// Runs cases with a released registry alone, and then `fleet_cases` in one fleet with
+    /// Runs cases with the released registry alone, and then `fleet_cases` in one fleet with
     /// today's registry, where the two take both roles in turn.
-    async fn pass_with(&self, release: &str, cases: &str, fleet_cases: Option<&str>) {
+    async fn pass_with_the_release(&self, cases: &str, fleet_cases: Option<&str>) {
         let Some(suite) = self.suite().await else {
             return;
         };
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let Some(released) = self.released_server(release, folder.path()).await else {
+        let Some(released) = self.released_server(folder.path()).await else {
             return;
         };
-        pass_cases(&suite, &["--server", &released], cases).await;
+        pass_cases(
+            &suite,
+            &["--server", &released],
+            &format!("{cases} members"),
+        )
+        .await;
 
         let Some(cases) = fleet_cases else { return };
         for [server, beside] in [[&released, self.server], [self.server, &released]] {
@@ -196,15 +170,15 @@ impl Library {
         }
     }
 
-    /// Unpacks the release, and returns the command of its server under test. Node and Python use
-    /// today's installed packages.
-    async fn released_server(&self, release: &str, folder: &Path) -> Option<String> {
+    /// Unpacks the release, and returns the command of its server under test. Node, Python and
+    /// Java use today's dependencies.
+    async fn released_server(&self, folder: &Path) -> Option<String> {
         let mut git = command("git");
         git.args(["archive", "--output"])
             .arg(folder.join("release.tar"))
-            .args([release, "clients", "examples"]);
+            .arg(LAST_RELEASE);
         if run_program(&mut git, LIMIT).await.is_err() {
-            skip_unsupported(&format!("the history lacks the release {release}"));
+            skip_unsupported(&format!("the history lacks the release {LAST_RELEASE}"));
             return None;
         }
         run("tar -xf release.tar", folder).await;
@@ -224,12 +198,17 @@ impl Library {
                     packages.display()
                 ))
             }
+            "java" => {
+                let server = format!("env LIBRARY_SOURCES='{path}' {}", self.server);
+                succeed(command("sh").args(["-c", &format!("{server} --build")])).await;
+                Some(server)
+            }
             _ => {
                 let server = format!(
                     "env CARGO_TARGET_TMPDIR='{}' '{path}/conformance/run'",
                     folder.display()
                 );
-                run(&format!("{server} --build"), folder).await;
+                succeed(command("sh").args(["-c", &format!("{server} --build")])).await;
                 Some(server)
             }
         }
@@ -291,26 +270,25 @@ macro_rules! black_box_tests {
 
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn attaches_to_a_released_gateway() {
-            LIBRARY.attach_to_the_releases().await;
-        }
-    };
-}
-
-/// Tests of a `LIBRARY` with released registries and a driver of its own for the fields: all but
-/// that of Rust.
-macro_rules! package_tests {
-    () => {
-        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-        async fn drops_no_field_of_the_description() {
-            LIBRARY.pass_on_all_fields().await;
+            LIBRARY.attach_to_the_release().await;
         }
 
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         #[ignore = "starts many processes: .ci/full registries"]
         async fn has_a_release_that_works_alone_and_in_one_fleet_with_it() {
             LIBRARY
-                .pass_with_the_releases(super::RELEASED_CASES, Some(super::FLEET_CASES))
+                .pass_with_the_release(super::RELEASED_CASES, Some(super::FLEET_CASES))
                 .await;
+        }
+    };
+}
+
+/// Test of a `LIBRARY` with a driver of its own for the fields: all but that of Rust.
+macro_rules! package_tests {
+    () => {
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn drops_no_field_of_the_description() {
+            LIBRARY.pass_on_all_fields().await;
         }
     };
 }
@@ -383,7 +361,7 @@ mod node {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn the_released_registry_for_node_works_and_outlasts_a_cluster_without_data() {
-        LIBRARY.pass_with_the_releases(SHORT_CASES, None).await;
+        LIBRARY.pass_with_the_release(SHORT_CASES, None).await;
     }
 }
 
@@ -457,7 +435,7 @@ mod java {
 mod rust {
     use switchboard_test_kit::released_program;
 
-    use super::{FLEET_CASES, Library, REGISTRY_RELEASES, RELEASED_CASES, node, pass_cases_with};
+    use super::{FLEET_CASES, Library, RELEASED_CASES, node, pass_cases_with};
 
     static LIBRARY: Library = Library {
         language: "rust",
@@ -485,8 +463,7 @@ mod rust {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "starts many processes: .ci/full registries"]
     async fn works_with_a_cluster_of_the_latest_release() {
-        let program = REGISTRY_RELEASES.last().copied().and_then(released_program);
-        if let (Some(suite), Some(program)) = (LIBRARY.suite().await, program) {
+        if let (Some(suite), Some(program)) = (LIBRARY.suite().await, released_program()) {
             let servers = ["--server", LIBRARY.server];
             pass_cases_with(&program, &suite, &servers, RELEASED_CASES).await;
         }

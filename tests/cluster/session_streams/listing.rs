@@ -49,7 +49,7 @@ async fn a_process_that_dies_during_its_attach_ends_as_a_server_of_its_applicati
     let mut stream = Stream::try_open_as(&api, None, Some(CHAT)).await.unwrap();
 
     let lease_ms = scaled(LEASE).as_millis() as u64;
-    let attach = json!({ "gateway": "early", "nonce": "n", "attachment": 1, "lease_ms": lease_ms });
+    let attach = json!({ "gateway": "early", "nonce": "n", "attachment": 1, "kinds": true, "lease_ms": lease_ms });
     stream.begin("attach", attach).await;
     drop(stream);
 

@@ -1,9 +1,10 @@
 //! Processes that return with the id of a session in a cluster that has since lost its data.
 
+use axum::http::Method;
 use serde_json::{Value, json};
 
 use super::process::Stream;
-use crate::harness::Cluster;
+use crate::harness::{Cluster, SYNC};
 
 /// Id that the next session of an idle cluster gets, after `others` entries of the log.
 async fn coming_session(cluster: &Cluster, others: u64) -> String {
@@ -18,7 +19,7 @@ async fn sync(cluster: &Cluster, gateway: &str, session: Option<&str>) -> Value 
         json!({ "gateway": gateway, "nonce": gateway, "session": session, "lease_ms": 60_000 });
     let answer = cluster
         .http
-        .post(&cluster.gateway("gw-1").api(), "/v1/sessions:sync", body)
+        .post(&cluster.gateway("gw-1").api(), SYNC, body)
         .await;
     assert_eq!(answer.status, 200, "{}", answer.body);
     answer.body["session"].clone()
@@ -29,7 +30,7 @@ async fn end(cluster: &Cluster, session: &Value) {
     let ended = cluster
         .http
         .send(
-            "DELETE".parse().unwrap(),
+            Method::DELETE,
             &cluster.gateway("gw-1").api(),
             &path,
             &[],
@@ -60,13 +61,7 @@ async fn a_new_session_on_a_stream_never_has_the_id_that_its_process_names() {
     }
 
     // An `attach` that its process has given up can leave a session with that id.
-    let open = json!({ "gateway": "late", "nonce": "late", "attempt": 5, "lease_ms": 60_000 });
-    let left = cluster
-        .http
-        .post(&cluster.node(1).api(), "/v1/sessions", open)
-        .await
-        .body["session"]
-        .take();
+    let left = sync(&cluster, "late", None).await;
     let stream = Stream::open(&cluster, "gw-1")
         .await
         .attached("late", 6, left.as_str())
@@ -91,4 +86,37 @@ async fn a_sync_gets_neither_the_id_that_it_names_nor_the_session_of_another_gat
         end(&cluster, &next).await;
         session = next;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_of_the_earlier_cluster_neither_changes_nor_ends_the_session_that_has_its_id() {
+    let cluster = Cluster::start(1, 1).await;
+    let node = cluster.node(1).api();
+    let open = json!({ "gateway": "chat", "nonce": "new" });
+    let session = cluster.http.open_session(&node, open).await;
+    let register = json!([{ "op": "register", "serial": 1, "user": "alice" }]);
+    session.apply(&node, register).await;
+
+    let end = async |api: &str, nonce: &str| {
+        let body = json!({ "nonce": nonce, "fenced": true });
+        let ended = cluster
+            .http
+            .send(Method::DELETE, api, &session.path(), &[], Some(&body))
+            .await;
+        assert_eq!(ended.unwrap().status, 204);
+    };
+
+    // The earlier process has the same name, too, as that of a restarted service does.
+    for api in cluster.apis() {
+        let mut earlier = session.request(json!({ "ops": [{ "op": "unregister", "serial": 1 }] }));
+        earlier["nonce"] = json!("earlier");
+        let refused = cluster.http.post(&api, SYNC, earlier).await;
+        assert_eq!(refused.status, 409, "{}", refused.body);
+
+        end(&api, "earlier").await;
+        assert_eq!(cluster.user(&api, "alice").await["online"], true);
+    }
+
+    end(&cluster.gateway("gw-1").api(), "new").await;
+    assert_eq!(cluster.user(&node, "alice").await["online"], false);
 }

@@ -158,7 +158,7 @@ async fn a_report_of_lost_pushes_skips_invalid_names_and_has_a_limit() {
         report(json!({ "users": names, "connections": names, "topics": names })).await,
         204
     );
-    let notice = process.take().await["missed"].take();
+    let notice = process.take().await;
     assert_eq!(notice["topics"], json!(["ann"]));
     assert_eq!(notice["connections"].as_array().unwrap().len(), 1);
     assert_eq!(notice["all"], false);

@@ -65,7 +65,7 @@ async fn pushes_keep_their_order_through_a_pause_of_the_receivers_gateway() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pushes_keep_their_order_and_their_bytes_at_a_gateway_of_the_last_release() {
-    let Some(released) = released_program("bd4421c0") else {
+    let Some(released) = released_program() else {
         return;
     };
     let mut cluster = Cluster::start(1, 1).await;

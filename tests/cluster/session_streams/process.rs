@@ -119,7 +119,7 @@ impl Stream {
 
     pub async fn attach(&mut self, name: &str, number: u64, session: Option<&str>) -> (u64, Value) {
         let url = format!("wss://{name}.example/");
-        let mut body = json!({ "gateway": name, "nonce": name, "attachment": number, "session": session, "lease_ms": 60_000, "url": url });
+        let mut body = json!({ "gateway": name, "nonce": name, "attachment": number, "session": session, "lease_ms": 60_000, "url": url, "kinds": true });
         if self.arrays.is_some() {
             body["arrays"] = json!(true);
         }

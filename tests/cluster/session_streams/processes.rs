@@ -98,7 +98,7 @@ async fn pushes_follow_each_other_in_order_without_results_and_a_loss_names_thei
             "{body}"
         );
     }
-    assert_eq!(next.take().await["missed"]["topics"][0], "a");
+    assert_eq!(next.take().await["topics"][0], "a");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -114,13 +114,13 @@ async fn a_push_to_a_stalled_process_is_missed_only_if_its_stream_ends() {
 
     for receiver in [&mut near, &mut far] {
         assert_eq!(receiver.take().await["data"], 1);
-        let nobody = json!({ "connections": [], "topics": [], "all": false });
-        assert_eq!(receiver.take().await["missed"], nobody);
+        let nobody = json!({ "kind": "missed", "connections": [], "topics": [], "all": false });
+        assert_eq!(receiver.take().await, nobody);
     }
 
     let mut next = moving.moved(&cluster, "gw-1", ("moving", 2)).await;
     drop(moving);
-    assert_eq!(next.take().await["missed"]["topics"][0], "a");
+    assert_eq!(next.take().await["topics"][0], "a");
 }
 
 fn split(topics: &[&str], data: &Value) -> Value {
@@ -175,7 +175,7 @@ async fn a_split_push_gives_each_process_the_elements_of_its_topics() {
         sender.frame("response").await["body"]["unanswered"],
         json!(["near"])
     );
-    assert_eq!(next.take().await["missed"]["topics"], json!(["a"]));
+    assert_eq!(next.take().await["topics"], json!(["a"]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

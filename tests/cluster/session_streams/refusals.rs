@@ -83,6 +83,17 @@ async fn a_wrong_request_fails_alone_and_names_its_cause() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_library_that_reads_no_kinds_is_told_how_to_upgrade() {
+    let cluster = Cluster::start(1, 1).await;
+    let mut stream = Stream::open(&cluster, "gw-1").await;
+
+    let attach = json!({ "gateway": "chat", "nonce": "n", "attachment": 1 });
+    let (status, answer) = stream.request("attach", attach).await;
+    assert_eq!(status, 400, "{answer}");
+    assert!(answer.to_string().contains("0.6.0"), "{answer}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_malformed_frame_closes_its_stream_and_leaves_the_session() {
     let cluster = Cluster::start(1, 1).await;
     let mut stream = Stream::start(&cluster, "gw-1", "chat").await;

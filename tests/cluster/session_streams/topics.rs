@@ -146,16 +146,9 @@ async fn each_subscriber_of_a_list_of_topics_gets_one_copy_at_every_kind_of_gate
     );
     stream.register(&["ann"], &["c", "a"]).await;
     let custom = json!({ "gateway": "custom", "lease_ms": 60_000, "deliver_url": inbox.url });
-    let session = cluster.http.post(&api, "/v1/sessions", custom).await.body["session"].take();
+    let session = cluster.http.open_session(&api, custom).await;
     let join = json!({ "seq": 1, "ops": [{ "op": "join", "topics": ["b", "c"] }] });
-    cluster
-        .http
-        .post(
-            &api,
-            &format!("/v1/sessions/{}/batch", session.as_str().unwrap()),
-            join,
-        )
-        .await;
+    session.batch(&api, join).await;
     let mut clients = Vec::new();
     for (topics, first) in [("a,b,c", "a"), ("c,b", "b"), ("c", "c")] {
         clients.push((

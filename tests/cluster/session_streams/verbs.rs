@@ -1,7 +1,6 @@
 //! The command line in a cluster with servers.
 
 use serde_json::{Value, json};
-use switchboard_test_kit::released_program;
 
 use super::process::Stream;
 use crate::harness::{Cluster, CommandOutput, Http, eventually, verb};
@@ -319,39 +318,6 @@ async fn whereis_says_why_a_user_gets_no_pushes() {
     operator.expect("logout carl", 0, &[]).await;
     operator
         .until("whereis carl", 3, &["logout:", "new token"])
-        .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_say_what_a_released_cluster_does_not_report() {
-    let Some(program) = released_program("bd4421c0") else {
-        return;
-    };
-    let mut cluster = Cluster::secured(1);
-    cluster.program = program;
-    let cluster = start(cluster).await;
-    let operator = Operator::of(&cluster, &cluster.http);
-    let key = cluster.create_key("chat-1", &["gateway"]).await;
-    let _stream = server(&cluster, &key, "worker-1", "ann").await;
-
-    operator
-        .until("status", 0, &["2 gateways 1 server", "earlier release"])
-        .await;
-    operator.until("servers", 0, &["unnamed 1 1 unknown"]).await;
-    operator.until("keys", 0, &["unknown"]).await;
-    operator
-        .until("whereis ann", 0, &["carrier: gw-1", "unknown state"])
-        .await;
-
-    operator.expect("gateways drain gw-2", 0, &[]).await;
-    operator
-        .expect("gateways drain gw-1", 1, &["nowhere to go"])
-        .await;
-    operator
-        .expect("keys revoke chat-1", 0, &["may cut off"])
-        .await;
-    operator
-        .until("whereis ann", 3, &["last end:", "not known: ban"])
         .await;
 }
 

@@ -87,7 +87,7 @@ async fn a_topic_from_a_service_continues_after_the_death_of_the_gateway() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_position_outlasts_connections_without_the_topic_also_from_the_last_release() {
-    let Some(released) = released_program("ab09c496") else {
+    let Some(released) = released_program() else {
         return;
     };
     let mut cluster = Cluster::start(1, 0).await;

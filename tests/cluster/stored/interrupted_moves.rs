@@ -93,8 +93,8 @@ async fn pause_during(cluster: &Cluster, node: u64, line: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_keeps_a_store_that_pauses_also_for_a_gateway_of_0_4_0() {
-    let Some(released) = released_program("bd4421c0") else {
+async fn the_leader_keeps_a_store_that_pauses_also_for_a_released_gateway() {
+    let Some(released) = released_program() else {
         return;
     };
     let (mut cluster, node) = three_nodes().await;
@@ -152,8 +152,8 @@ async fn commands_fail_if_the_store_dies_during_its_move_and_stays_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_of_0_4_0_move_the_store_for_a_later_gateway() {
-    let Some(released) = released_program("bd4421c0") else {
+async fn released_nodes_move_the_store_for_a_later_gateway() {
+    let Some(released) = released_program() else {
         return;
     };
     let mut cluster = Cluster::found(3);

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use axum::http::Method;
 use serde_json::{Value, json};
-use switchboard_test_kit::released_program;
 
 use super::clients::{connect, position};
-use crate::harness::{Cluster, Http, PROGRAM, Socket, eventually};
+use crate::harness::{Cluster, Http, Socket, eventually};
 
 /// Stores a rule for `room:*` and `inbox-*`, and returns the node with the store.
 pub async fn open_store(cluster: &Cluster) -> u64 {
@@ -465,101 +464,6 @@ async fn a_drain_keeps_the_clients_that_wait_for_the_store_until_they_have_a_pos
         position(&client.frame("synced").await);
         client.frame("goodbye").await;
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_beside_an_earlier_node_gives_up_only_a_dead_store_and_an_earlier_gateway_follows_a_move()
- {
-    let Some(old) = released_program("ab09c496") else {
-        return;
-    };
-    let mut cluster = Cluster::found(3);
-    cluster.program = old;
-    cluster.start_all(&[], 0).await;
-    cluster.start_steady_gateways(1).await;
-    let (node, api) = (open_store(&cluster).await, cluster.gateway("gw-1").api());
-    cluster.program = PROGRAM.into();
-    let upgrade = async |cluster: &mut Cluster, node| {
-        stop(cluster, node).await;
-        cluster.start_node(node).await;
-        cluster.wait_ready().await;
-    };
-    let (second, third) = (node % 3 + 1, (node + 1) % 3 + 1);
-    upgrade(&mut cluster, second).await;
-    cluster.transfer_leader(second).await;
-    let at_node = cluster.node(second).api();
-    let move_to = async |cluster: &Cluster, to: u64| {
-        let moved = cluster
-            .verb(&[
-                "messages",
-                "store",
-                "--node",
-                &to.to_string(),
-                "--api",
-                &at_node,
-            ])
-            .await;
-        assert_eq!(moved.code, 0, "{moved:?}");
-        moved.out
-    };
-    let refused = cluster
-        .verb(&[
-            "messages",
-            "store",
-            "--node",
-            &second.to_string(),
-            "--api",
-            &at_node,
-        ])
-        .await;
-    assert!(
-        refused.code == 1 && refused.err.contains("a release before 0.4.0"),
-        "{refused:?}"
-    );
-    assert_eq!(store_node(&cluster).await, node);
-
-    stop(&mut cluster, node).await;
-    let lost = move_to(&cluster, second).await;
-    assert!(
-        lost.contains("could not go along") && lost.contains("a release before 0.4.0"),
-        "{lost}"
-    );
-
-    // Release 0.3.0 tells stores apart by their nodes, so it has to meet the one in between.
-    let is_found = async || {
-        cluster
-            .http
-            .get(&api, "/v1/topics/room:1/messages")
-            .await
-            .status
-            == 200
-    };
-    eventually("the gateway finds the empty store", async || {
-        is_found().await.then_some(())
-    })
-    .await;
-
-    cluster.start_node(node).await;
-    cluster.wait_ready().await;
-    upgrade(&mut cluster, third).await;
-    let since = push(&cluster.http, &at_node, 1).await;
-    let kept = move_to(&cluster, node).await;
-    assert_eq!(kept.lines().count(), 1, "{kept}");
-    push(&cluster.http, &at_node, 2).await;
-    let path = format!("/v1/topics/room:1/messages?since={since}");
-    let get = async || {
-        cluster
-            .http
-            .try_get(&api, &path)
-            .await
-            .filter(|answer| answer.status == 200)
-    };
-    let page = eventually("the gateway finds the store", get).await.body;
-    assert_eq!(
-        (&page["recovered"], &page["messages"][0]["data"]),
-        (&json!(true), &json!(2)),
-        "{page}"
-    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,15 +5,12 @@ use std::sync::Arc;
 use axum::http::Method;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use switchboard::directory::{StreamKind, scope};
-use switchboard::wire::peer::{DEFAULT_CLUSTER, WatchFrom};
+use switchboard_directory::{StreamKind, scope};
 use switchboard_peer::{Directory, Settings};
 use switchboard_test_kit::released_program;
+use switchboard_wire::peer::{DEFAULT_CLUSTER, WatchFrom};
 
-use crate::harness::{Answer, Cluster, PROGRAM, Process, eventually};
-
-/// Release with apps and without rules.
-const OLD_RELEASE: &str = "15d2877";
+use crate::harness::{Answer, Cluster, Process, eventually};
 
 const RULE: &str = "/v1/message-rules/all";
 const STORE: &str = "/v1/message-store";
@@ -195,8 +192,8 @@ async fn every_process_shows_each_change_also_the_300th_and_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refused_requests_name_their_cause_and_leave_the_way_back_open() {
-    let mut cluster = Cluster::start(1, 0).await;
+async fn refused_requests_name_their_cause() {
+    let cluster = Cluster::start(1, 0).await;
     let api = cluster.node(1).api();
     for (body, words) in [
         (json!({}), "at least one pattern"),
@@ -235,14 +232,6 @@ async fn refused_requests_name_their_cause_and_leave_the_way_back_open() {
         get(&cluster, &api, STORE).await,
         json!({ "engine": null, "node": null })
     );
-
-    let Some(old) = released_program(OLD_RELEASE) else {
-        return;
-    };
-    cluster.nodes.get_mut(&1).unwrap().kill();
-    cluster.program = old;
-    cluster.start_node(1).await;
-    cluster.wait_ready().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -445,46 +434,6 @@ async fn the_command_line_manages_rules_and_the_audit_log_names_the_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_first_rule_waits_for_released_nodes_and_gateways_and_then_keeps_those_gateways_out() {
-    let Some(old) = released_program(OLD_RELEASE) else {
-        return;
-    };
-    let mut cluster = Cluster::start(1, 0).await;
-    cluster.program = old;
-    cluster.start_gateway("gw-9").await;
-    cluster.join(2, "learner").await;
-    cluster.program = PROGRAM.into();
-    cluster.wait_ready().await;
-    let api = cluster.node(1).api();
-    let wait_for_refusal = async |cluster: &Cluster, words: &str| {
-        let names_it = async || {
-            let refused = send(cluster, Method::PUT, &api, RULE, for_all()).await;
-            assert!(refused.status >= 400, "{}", refused.body);
-            refused.body["error"]["message"]
-                .as_str()?
-                .contains(words)
-                .then_some(())
-        };
-        eventually(words, names_it).await;
-    };
-    wait_for_refusal(&cluster, "node 2 runs an earlier release").await;
-    cluster.nodes.remove(&2).unwrap().kill();
-    cluster.remove(2).await;
-    wait_for_refusal(&cluster, "gateway gw-9: an earlier release").await;
-    cluster.gateways.get_mut("gw-9").unwrap().kill();
-    put(&cluster, &api, RULE, for_all()).await;
-    let gateway = cluster.gateways.get_mut("gw-9").unwrap();
-    assert_ne!(gateway.run_again().await, 0);
-    assert!(
-        gateway
-            .log()
-            .contains("gateway gw-9 runs a release without message rules"),
-        "{}",
-        gateway.log()
-    );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_development_cluster_has_inboxes_when_it_is_ready_and_admits_a_released_gateway() {
     let mut cluster = Cluster::found(0);
     let words = [
@@ -510,7 +459,7 @@ async fn a_development_cluster_has_inboxes_when_it_is_ready_and_admits_a_release
         get(&cluster, &api, "/v1/message-rules").await["rules"],
         json!([rule])
     );
-    if let Some(old) = released_program(OLD_RELEASE) {
+    if let Some(old) = released_program() {
         cluster.program = old;
         cluster
             .start_gateway_with("gw-9", &["--directory", &peer, "--cluster", "dev"])

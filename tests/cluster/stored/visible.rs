@@ -2,7 +2,6 @@
 
 use axum::http::Method;
 use serde_json::{Value, json};
-use switchboard_test_kit::{RELEASES, released_program};
 
 use super::redis::{PORT, Redis, open_store, store, try_store};
 use crate::harness::{Cluster, eventually};
@@ -245,26 +244,4 @@ async fn redis_shows_its_memory_and_each_reason_to_refuse_writes() {
         message.contains(&ip) && !message.contains("hush"),
         "{message}"
     );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_state_of_a_store_of_an_earlier_release_is_unknown() {
-    let Some(program) = released_program(RELEASES[2]) else {
-        return;
-    };
-    let mut cluster = Cluster::found(1);
-    let today = std::mem::replace(&mut cluster.program, program);
-    cluster.start_all(&[], 0).await;
-    cluster.program = today;
-    cluster.start_gateway("gw-1").await;
-    open_store(&cluster).await;
-    for api in cluster.apis() {
-        assert_commands_show(
-            &cluster,
-            &api,
-            "unknown",
-            &["node 1", ": unknown", "upgrade it"],
-        )
-        .await;
-    }
 }

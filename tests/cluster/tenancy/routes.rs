@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::sockets::Receiver;
 use super::{STORED, STORED_IN_URL, Tenant, call, catch_up, column, connect, expect, start};
-use crate::harness::{Cluster, eventually, in_time};
+use crate::harness::{Cluster, SYNC, eventually, in_time};
 
 /// Beginnings of the routes that keys of apps can't use.
 const OF_CLUSTER: [&str; 8] = [
@@ -577,21 +577,20 @@ async fn stored_names_from_outside_are_refused() {
             json!({ "url": receiver.url, "prefix": STORED }),
         ),
         ("/v1/keys", json!({ "name": STORED, "roles": ["read"] })),
-        ("/v1/sessions?app=shop", json!({ "gateway": "custom" })),
+        (
+            "/v1/sessions:sync?app=shop",
+            json!({ "gateway": "custom", "nonce": "n" }),
+        ),
     ] {
         expect(400, http.post(api, path, body).await);
     }
 
     let session = json!({ "gateway": "custom", "lease_ms": 30_000, "deliver_url": receiver.url });
-    let session = expect(201, http.post(api, "/v1/sessions", session).await);
-    let batch = format!(
-        "/v1/sessions/{}/batch",
-        session["session"].as_str().unwrap()
-    );
+    let session = http.open_session(api, session).await;
     let ops = json!([{ "op": "register", "serial": 1, "user": STORED }, { "op": "join", "topics": [STORED] }]);
     let items = json!([{ "user": STORED, "data": 1 }, { "topic": STORED, "data": 1 }]);
     for (path, body) in [
-        (&*batch, json!({ "ops": ops })),
+        (SYNC, session.request(json!({ "ops": ops }))),
         ("/v1/push:batch", json!({ "items": items })),
     ] {
         let errors = column(
@@ -603,15 +602,8 @@ async fn stored_names_from_outside_are_refused() {
             json!(["bad_request", "bad_request"])
         );
     }
-    expect(
-        200,
-        http.post(
-            api,
-            &batch,
-            json!({ "ops": [{ "op": "register", "serial": 2, "user": "bob" }] }),
-        )
-        .await,
-    );
+    let bob = json!([{ "op": "register", "serial": 2, "user": "bob" }]);
+    session.apply(api, bob).await;
     for Tenant { app, http, .. } in tenants.iter().rev() {
         http.post(
             api,

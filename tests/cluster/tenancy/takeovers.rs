@@ -1,9 +1,8 @@
 //! Takeovers in an app that is at its `connections_max`.
 
 use serde_json::json;
-use switchboard_test_kit::released_program;
 
-use crate::harness::{Cluster, Socket, eventually};
+use crate::harness::{Cluster, Socket};
 
 /// Starts gateways with these flags, and creates an app with room for one connection.
 async fn with_small_app(mut cluster: Cluster, flags: &[&str]) -> Cluster {
@@ -57,54 +56,4 @@ async fn a_takeover_needs_no_room_in_its_app() {
                 .await;
         }
     }
-}
-
-/// Nodes that decided the same entry differently would have different states.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn beside_a_node_of_an_earlier_release_all_nodes_refuse_it_until_the_upgrade() {
-    let Some(released) = released_program("ab09c496") else {
-        return;
-    };
-    let mut cluster = Cluster::start(3, 0).await;
-    let old = cluster.nodes.get_mut(&3).unwrap();
-    old.kill();
-    let new = std::mem::replace(&mut old.launch().program, released);
-    old.restart().await;
-    cluster.wait_ready().await;
-    // Only a leader that has met the old node knows its release.
-    for leader in [1, 2] {
-        cluster.transfer_leader(leader).await;
-    }
-    let mut cluster = with_small_app(cluster, &["--policy", "newest_wins"]).await;
-    let mut owner = open(&cluster, "gw-1", "ann", "").await;
-    owner.welcome().await;
-    open(&cluster, "gw-2", "ann", "")
-        .await
-        .expect_close(4105)
-        .await;
-
-    let old = cluster.nodes.get_mut(&3).unwrap();
-    old.kill();
-    old.launch().program = new;
-    old.restart().await;
-    cluster.wait_ready().await;
-    // Node 3 can show a new change only after the leader has met it again.
-    assert_eq!(
-        cluster
-            .http
-            .post(&cluster.node(2).api(), "/v1/apps", json!({ "id": "later" }))
-            .await
-            .status,
-        201
-    );
-    let app = async || {
-        cluster
-            .http
-            .try_get(&cluster.node(3).api(), "/v1/apps/later")
-            .await
-            .filter(|app| app.status == 200)
-    };
-    eventually("node 3 follows", app).await;
-    let mut newcomer = open(&cluster, "gw-2", "ann", "").await;
-    tokio::join!(newcomer.welcome(), owner.expect_close(4004));
 }

@@ -37,7 +37,7 @@ pub use poll::{pause, poll};
 pub use process::{Launch, Process, Signal, StartError};
 pub use pusher::{PusherApp, PusherSocket};
 pub use redis::RedisServer;
-pub use released::{RELEASES, released_program};
+pub use released::{LAST_RELEASE, RELEASES, released_data, released_program};
 pub use skip::{installed, installed_as, skip, skip_unsupported};
 pub use socket::{Socket, SocketEvent};
 pub use stand_in::{Fault, StandIn};

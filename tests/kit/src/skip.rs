@@ -15,8 +15,8 @@ pub fn skip(reason: &str) {
     report(reason);
 }
 
-/// Reports that the calling test is left out because the kernel refuses something, such as a mount
-/// or a namespace. No installation helps, so this is no failure under `CI` either.
+/// Reports that the calling test is left out for lack of something that no installation brings,
+/// such as a mount that the kernel refuses. So this is no failure under `CI` either.
 pub fn skip_unsupported(reason: &str) {
     report(reason);
 }

@@ -24,7 +24,6 @@ export default {
     'late-worker': scripts.lateWorker,
     emitter: scripts.emitter,
   },
-  unreleased: { '0.4.0': ['late-worker', 'member-rules'] },
   random,
   checks: { users, evictions, 'member-rules': memberRules },
   connect,

@@ -20,7 +20,6 @@
  * @property {string[]} [quickVariants] variants of the group `transcripts`; by default all
  * @property {Variables} [reference] settings of the fleet on Redis
  * @property {Record<string, Script>} scripts
- * @property {Record<string, string[]>} [unreleased] cases that each release fails, and leaves out
  * @property {(fleet: Fleet, transcript: Transcript, dice: Dice) => Promise<void>} random one round.
  *   Its steps note an `Observation`, and it has five volleys, by which a fault takes its course
  * @property {Record<string, Check>} [checks] quick cases, which run with the transcripts

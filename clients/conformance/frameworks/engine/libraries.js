@@ -1,27 +1,24 @@
-/** Sources of the adapters under test: those of this checkout, and those of the releases. */
+/** Sources of the adapters under test: those of this checkout, and those of the latest release. */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-/** Commits of the releases that have adapters. */
-const RELEASES = { '0.4.0': 'bd4421c0', '0.5.0': 'ce1cc71b' };
+/** Commit of 0.6.0. Its adapters have to work with today's cluster, and in one fleet with ours. */
+const RELEASE = '2bae44e4';
 
 /** Folder with `node` and `python`, and with their packages. */
 export const CURRENT = fileURLToPath(new URL('../../..', import.meta.url));
 
-/** Processes with the released adapter in each kind of fleet. A `job` has no sockets. */
-const FLEETS = { upgrading: ['b', 'c'], released: ['a', 'b', 'c', 'job'] };
+/**
+ * Variants of every framework, with their processes of the release. A `job` has no sockets.
+ * @type {Record<string, string[]>}
+ */
+export const RELEASED_VARIANTS = { upgrading: ['b', 'c'], released: ['a', 'b', 'c', 'job'] };
 
-/** Variants of every framework: each kind of fleet with each release. */
-export const RELEASED_VARIANTS = Object.entries(RELEASES).flatMap(([release, commit]) =>
-  Object.entries(FLEETS).map(([kind, processes]) => ({ name: `${kind}-${release}`, kind, release, commit, processes })),
-);
-
-/** Whether the history of the checkout has the releases. */
-export function hasReleases() {
-  const options = { cwd: process.env.PROJECT_ROOT };
-  return Object.values(RELEASES).every((commit) => spawnSync('git', ['cat-file', '-e', commit], options).status === 0);
+/** Whether the history of the checkout has the release. */
+export function hasRelease() {
+  return spawnSync('git', ['cat-file', '-e', RELEASE], { cwd: process.env.PROJECT_ROOT }).status === 0;
 }
 
 /**
@@ -31,21 +28,18 @@ export function hasReleases() {
  * @param {string} folder for the released sources
  */
 export function libraryVariables(variant, name, folder) {
-  const released = RELEASED_VARIANTS.find((one) => one.name === variant && one.processes.includes(name));
-  const libraries = released ? unpackRelease(released.commit, join(folder, released.commit)) : CURRENT;
+  const isReleased = RELEASED_VARIANTS[variant]?.includes(name);
+  const libraries = isReleased ? unpackRelease(join(folder, RELEASE)) : CURRENT;
   return { NODE_LIBRARY: join(libraries, 'node'), PYTHONPATH: join(libraries, 'python/src') };
 }
 
-/**
- * @param {string} commit
- * @param {string} folder
- */
-function unpackRelease(commit, folder) {
+/** @param {string} folder */
+function unpackRelease(folder) {
   if (existsSync(folder)) return folder;
 
   const archive = `${folder}.tar`;
   const cwd = process.env.PROJECT_ROOT;
-  execFileSync('git', ['archive', '--output', archive, `${commit}:clients`, 'node', 'python'], { cwd });
+  execFileSync('git', ['archive', '--output', archive, `${RELEASE}:clients`, 'node', 'python'], { cwd });
   mkdirSync(folder);
   execFileSync('tar', ['-xf', archive], { cwd: folder });
   symlinkSync(join(CURRENT, '../node_modules'), join(folder, 'node/node_modules'));

@@ -3,7 +3,7 @@ import { Dice } from './dice.js';
 import { CLUSTER_FAULTS } from './disturbance.js';
 import { FAULTS } from './faults.js';
 import { REFERENCE, SHIPPED } from './fleet.js';
-import { RELEASED_VARIANTS, hasReleases } from './libraries.js';
+import { RELEASED_VARIANTS, hasRelease } from './libraries.js';
 
 /**
  * @import { ClusterFault } from './disturbance.js'
@@ -32,8 +32,8 @@ export function plan(framework, names, seeds, only) {
   const all = casesOf(framework, seeds);
   const chosen = choose(all, names, seeds[0]);
 
-  const released = hasReleases() ? RELEASED_VARIANTS.map(({ name }) => name) : [];
-  if (released.length === 0) console.log('SKIPPED the released adapters: the history lacks their commits');
+  const released = hasRelease() ? Object.keys(RELEASED_VARIANTS) : [];
+  if (released.length === 0) console.log('SKIPPED the released adapters: the history lacks their commit');
   const ours = [...Object.keys(framework.variants), SHIPPED, ...released];
   if (only && ![REFERENCE, ...ours].includes(only)) throw new Error(`there is no variant ${only}, only ${ours}`);
 
@@ -77,15 +77,13 @@ function choose(all, names, firstSeed) {
  * @param {number | undefined} firstSeed
  */
 function variantsOf(framework, { name, kind, seed, fault }, isQuick, firstSeed) {
-  const { variants, quickVariants, faultVariants, unreleased } = framework;
+  const { variants, quickVariants, faultVariants } = framework;
   const own = Object.keys(variants);
-  const passing = RELEASED_VARIANTS.filter(({ release }) => !unreleased?.[release]?.includes(name));
-  const released = (/** @type {string} */ fleet) => passing.filter((one) => one.kind === fleet).map((one) => one.name);
-  if (fault) return name === FAULT_OF_UPGRADE ? [own[0], ...released('upgrading')] : [own[0]];
+  if (fault) return name === FAULT_OF_UPGRADE ? [own[0], 'upgrading'] : [own[0]];
   if (kind === 'fault') return faultVariants ?? [own[0]];
 
   // Each stage of the second tier has the time for one of these.
-  const further = isQuick ? released('upgrading') : [SHIPPED, ...released('released')];
+  const further = isQuick ? ['upgrading'] : [SHIPPED, 'released'];
   const isFurtherRound = seed !== undefined && seed !== firstSeed;
   return [...((isQuick && quickVariants) || own), ...(isFurtherRound ? [] : further)];
 }

@@ -29,7 +29,6 @@ export default {
     races,
     job,
   },
-  unreleased: { '0.4.0': ['sid-rooms', 'member-rules'] },
   random,
   checks: { members, 'member-rules': memberRules },
   connect,

@@ -1,7 +1,6 @@
 /** Rooms under a member rule, targeted or not. */
 import assert from 'node:assert/strict';
 import { becomes } from '../../harness/time.js';
-import { RELEASED_VARIANTS } from '../engine/libraries.js';
 import { PREFIXES, Stage } from './stage.js';
 
 /** @import { Check } from '../engine/framework.js' */
@@ -32,9 +31,7 @@ export async function memberRules(fleet) {
   const chatter = await stage.connect('c-chat1', '/chat', { rooms });
   for (const room of rooms) await becomes('the users in /chat', () => listed(`/chat#${room}`), users(chatter));
 
-  // A released adapter keeps a socket in a room that is not targeted.
-  const isReleased = RELEASED_VARIANTS.some(({ name }) => name === fleet.variant);
-  if (fleet.variant !== 'plain' && !isReleased) {
+  if (fleet.variant !== 'plain') {
     await service.request('POST', `/v1/users/${chatter}/unsubscribe`, { topics: rooms.map((room) => `/chat#${room}`) });
     for (const room of rooms) await becomes('the users in /chat', () => listed(`/chat#${room}`), []);
   }

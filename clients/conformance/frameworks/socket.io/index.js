@@ -43,7 +43,6 @@ export default {
     'odd-numbers': broadcasts.oddNumbers,
     'odd-rooms': broadcasts.oddRooms,
   },
-  unreleased: { '0.4.0': ['join-together', 'leave-all', 'odd-numbers', 'odd-rooms', 'members'] },
   random,
   checks: {
     users: directory.users,

@@ -60,7 +60,7 @@ func callsOf(ctx context.Context, s *switchboard.Service) map[string]call {
 			return connection, err
 		},
 		"getTopic":         func() (any, error) { return s.Topic(ctx, name) },
-		"listTopicMembers": func() (any, error) { return s.Subscribers(ctx, name) },
+		"listTopicMembers": func() (any, error) { return s.Members(ctx, name) },
 		"listTopicUsers":   func() (any, error) { return s.TopicUsers(ctx, name) },
 		"listRuleTopics":   func() (any, error) { return s.RuleTopics(ctx, name) },
 		"listUserTopics":   func() (any, error) { return s.UserTopics(ctx, name) },
@@ -82,7 +82,7 @@ func firstEvent(ctx context.Context, s *switchboard.Service) (any, error) {
 		return nil, err
 	}
 	defer watch.Close()
-	return watch.NextChange(ctx)
+	return watch.Next(ctx)
 }
 
 func callUser(ctx context.Context, s *switchboard.Service) (any, error) {

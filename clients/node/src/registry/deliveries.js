@@ -8,7 +8,7 @@ import { RecentWrites, WRITTEN, fingerprintOf } from './recent-writes.js';
  * @import { Trace } from './trace.js'
  */
 
-/** `timeout_ms` of a push from a release that does not send it: 2 s, less the way back. */
+/** Default `timeout_ms` of a delivery: 2 s, less the way back. */
 const TIMEOUT_MS = 1900;
 
 /** Writes that may wait beyond that time: for a socket that takes none, and for any socket. */
@@ -21,8 +21,7 @@ const OVERDUE_MAX = { stuck: 1024, any: 16_384 };
  * @property {string} [topic] topic through which the client gets the message
  * @property {{ user: string, connection: string }} [from] verified sender of a message that a
  *   client has published. A push of a service never has it
- * @property {unknown} [data] any JSON value; on the session stream also bytes, in a `Buffer`
- * @property {string} [data_b64] with a `deliverUrl`: bytes in base64, in place of `data`
+ * @property {unknown} [data] any JSON value, or bytes in a `Buffer`
  * @property {Trace} [trace] trace context of the sender. The JSON of the message leaves it out
  */
 

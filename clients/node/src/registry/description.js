@@ -4,7 +4,7 @@ import { hostname } from 'node:os';
 import { dirname, join, parse, resolve, sep } from 'node:path';
 
 /** Written by `deploy/package/versions`, because a bundle has no manifest. */
-const LIBRARY_VERSION = '0.6.0';
+const LIBRARY_VERSION = '0.7.0';
 
 /** Characters of a name that are sent. A carrier keeps no more, and a proxy limits each header. */
 const NAME_LENGTH_MAX = 128;

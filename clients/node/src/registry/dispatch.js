@@ -1,6 +1,5 @@
 /** Dispatch of what the cluster delivers to a process: pushes, calls, notices and releases. */
 import { Deliveries, isSlow } from './deliveries.js';
-import { withKind } from './legacy.js';
 import { withTrace } from './trace.js';
 
 /**
@@ -76,20 +75,6 @@ export class Dispatcher {
         break;
     }
     return { results: [] };
-  }
-
-  /**
-   * Starts the deliveries of a request to the `deliverUrl`, and returns the body of its response.
-   * @param {any} body
-   * @param {AbortSignal} [signal]
-   * @param {import('./trace.js').Trace} [trace]
-   * @returns {Promise<object>}
-   */
-  async deliverRequest(body, signal, trace) {
-    if (!body.batch) return this.deliver(withTrace(withKind(body), trace), signal);
-
-    const results = body.batch.map((/** @type {unknown} */ one) => this.deliverRequest(one, signal, trace));
-    return { batch: await Promise.all(results) };
   }
 
   /**
@@ -207,8 +192,8 @@ export class Dispatcher {
  * @param {string} [topic]
  * @returns {Message}
  */
-function messageOf({ event, data, data_b64, from, trace }, topic) {
-  const message = topic === undefined ? { event, data, data_b64 } : { event, topic, data, data_b64 };
+function messageOf({ event, data, from, trace }, topic) {
+  const message = topic === undefined ? { event, data } : { event, topic, data };
   return withTrace(from ? { ...message, from } : message, trace);
 }
 

@@ -85,11 +85,6 @@ export class LostPushes {
   }
 }
 
-/** Cause of the loss of a push whose `signal` has aborted. */
-export function abortedError() {
-  return new SwitchboardError('unknown', 'the caller has aborted the push');
-}
-
 /**
  * Each receiver as the JSON of its field and its name. A push to a session reaches no client.
  * @param {Target} target

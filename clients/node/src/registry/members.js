@@ -37,8 +37,6 @@ const SCAN_STEPS_MAX = 5000;
 
 export class Members {
   rules = new MemberRules();
-  /** Whether a batch has had an operation that a carrier of 0.4.0 refuses. */
-  hasSent = false;
   #sockets;
   #isRegistering;
   /** @type {Map<string, TopicMember>} */
@@ -152,7 +150,6 @@ export class Members {
     const version = this.#versionToReport;
     if (version !== this.#reportedVersion) {
       this.#reportedVersion = version;
-      this.hasSent = true;
       operations.push({ op: 'members_reported', version });
     }
 
@@ -162,7 +159,6 @@ export class Members {
       const joins = member.state === 'absent';
       member.state = joins ? 'joining' : 'leaving';
 
-      this.hasSent = true;
       operations.push({ op: joins ? 'join_member' : 'leave_member', topic: member.topic, user: member.user });
       if (++count === max) break;
     }

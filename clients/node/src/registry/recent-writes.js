@@ -104,9 +104,9 @@ export class RecentWrites {
  * Checksum that exposes a key which a sender has used for two messages by mistake. It is never 0.
  * @param {Message} message
  */
-export function fingerprintOf({ event = '', data, data_b64 }) {
+export function fingerprintOf({ event = '', data }) {
   const isText = typeof data === 'string';
-  const payload = data instanceof Buffer ? data.toString('latin1') : (data_b64 ?? (isText ? data : textOf(data)));
+  const payload = data instanceof Buffer ? data.toString('latin1') : isText ? data : textOf(data);
   return mix(mix(Number(isText), event, 0x5bd1e995) ^ 1, payload ?? '', 0x5bd1e995) | 1;
 }
 

@@ -6,21 +6,18 @@ import { Cluster } from '../cluster.js';
 import { SwitchboardError } from '../errors.js';
 import { NAMES } from '../options.js';
 import { checkPush } from '../pushes.js';
-import { Service } from '../service.js';
 import { checkNames } from '../spelling.js';
 import { userName } from '../users.js';
 import { closeWhenDropped, forgetClosed } from './abandoned.js';
 import { descriptionHeader } from './description.js';
 import { Dispatcher } from './dispatch.js';
 import { Health } from './health.js';
-import { HttpLink } from './http-link.js';
 import { Log } from './log.js';
 import { OpenCalls } from './open-calls.js';
 import { Entry } from './registration.js';
 import { Session } from './session.js';
 import { StreamLink } from './stream-link.js';
 import { topicError } from './topics.js';
-import { traceOf } from './trace.js';
 
 /**
  * @import { CallResult, ConnectionCallOptions, UserCallOptions } from '../calls.js'
@@ -37,8 +34,8 @@ import { traceOf } from './trace.js';
 /** Default maximum of open calls to all sockets. */
 const CALLS_MAX = 10_000;
 
-/** Default leases. The close of a direct stream ends a session early, so its lease can be long. */
-const LEASE_MS = { stream: 10_000, deliverUrl: 3000 };
+/** Default lease. The close of a direct stream ends a session early, so the lease can be long. */
+const LEASE_MS = 10_000;
 
 /**
  * @typedef {object} ProcessSettings
@@ -49,13 +46,9 @@ const LEASE_MS = { stream: 10_000, deliverUrl: 3000 };
  * @property {string} [url] URL for clients, which other servers get as that of an `owner`
  * @property {number} [callsMax] maximum open calls to all sockets; default 10,000
  * @property {number} [leaseMs] time after which a silent process leaves the directory; default
- *   10,000, and 3,000 with a `deliverUrl`
+ *   10,000
  * @property {number} [reattachMs] time from a closed session stream to the end of the session; by
  *   default 250 on a direct connection to a gateway, and the lease behind a proxy
- * @property {string} [deliverUrl] URL at which this process passes POST requests to `deliver`, in
- *   place of the session stream
- * @property {string} [deliverSecret] secret with which the cluster signs these requests
- * @property {boolean} [deliverBatches] whether one such request may have several pushes
  * @property {() => void} [onDrain] sends all clients away, when an operator drains this process
  * @property {(message: Message) => unknown} [onMessage] handles a push to the session
  * @property {(error: unknown) => void} [onError] logs a failure; default `console.error`
@@ -78,7 +71,7 @@ const LEASE_MS = { stream: 10_000, deliverUrl: 3000 };
  * @property {(registration: Registration, topic: string) => Promise<boolean>} join for a room,
  *   whose name may have a `*`. It does not wait for the member of a rule
  * @property {(topics: string[]) => void} tellMissed
- * @property {(push: EncodedPush) => Promise<PushResult>} push needs a session stream
+ * @property {(push: EncodedPush) => Promise<PushResult>} push
  */
 
 /** @type {(registry: Registry) => Internals} */
@@ -110,19 +103,14 @@ export class Registry {
       },
       join: (registration, topic) => registry.#join(registration, topic, 'room'),
       tellMissed: (topics) => registry.#dispatcher.tellMissed({ topics }),
-      push: (push) => /** @type {StreamLink} */ (registry.#link).push({}, push),
+      push: (push) => registry.#link.push({}, push),
     });
   }
 
   /** @param {RegistrySettings} settings */
   constructor(settings) {
     checkNames(settings, NAMES.registry);
-    const { apis, key, ca, gateway = defaultName(), url, deliverUrl, deliverSecret, deliverBatches } = settings;
-    if (!deliverUrl && (deliverSecret !== undefined || deliverBatches)) {
-      throw new TypeError('deliverSecret and deliverBatches need a deliverUrl');
-    }
-    const { leaseMs = deliverUrl ? LEASE_MS.deliverUrl : LEASE_MS.stream, reattachMs } = settings;
-    if (deliverUrl && reattachMs !== undefined) throw new TypeError('reattachMs has no effect with a deliverUrl');
+    const { apis, key, app, ca, gateway = defaultName(), url, leaseMs = LEASE_MS, reattachMs } = settings;
 
     const log = new Log(settings.onError, settings.onRecovery);
     const calls = new OpenCalls(settings.callsMax ?? CALLS_MAX, log.error);
@@ -132,26 +120,14 @@ export class Registry {
     this.#session = session;
     this.#dispatcher = dispatcher;
 
-    const app = deliverUrl ? undefined : settings.app;
     // Half a lease leaves time for a second request.
     const cluster = new Cluster({ apis, key, app, ca, attemptMs: leaseMs / 2, deadlineMs: leaseMs });
     this.#cluster = cluster;
 
     const identity = { gateway, nonce: randomUUID(), url, lease_ms: leaseMs };
-    if (!deliverUrl) {
-      const headers = { ...cluster.headers, ...descriptionHeader(settings.application) };
-      this.#link = new StreamLink(session, log, { cluster, headers, ca, dispatcher, identity, reattachMs });
-      if (!isWantedWhenIdle(settings)) this.#droppable = { session, link: this.#link, log };
-      return;
-    }
-
-    if (settings.app) log.error(new Error('`app` is ignored: a session with a `deliverUrl` is in the default app'));
-    // Earlier releases refuse the fields that they do not know, even with the value false.
-    const batches = deliverBatches || undefined;
-    const delivery = { deliver_url: deliverUrl, deliver_secret: deliverSecret, deliver_batches: batches };
-    const service = new Service({ apis, key, ca });
-    this.#link = new HttpLink(session, log, { cluster, service, identity: { ...identity, ...delivery } });
-    this.start();
+    const headers = { ...cluster.headers, ...descriptionHeader(settings.application) };
+    this.#link = new StreamLink(session, log, { cluster, headers, ca, dispatcher, identity, reattachMs });
+    if (!isWantedWhenIdle(settings)) this.#droppable = { session, link: this.#link, log };
   }
 
   /** Whether an operator drains this process, which then should accept no clients. */
@@ -386,18 +362,6 @@ export class Registry {
    */
   callConnection(connection, event, data, options) {
     return callClient(this.#cluster, 'connection', connection, { event, data }, options);
-  }
-
-  /**
-   * Handles the JSON of a request to the `deliverUrl`, and returns the JSON of the response.
-   * @param {any} body
-   * @param {AbortSignal} [signal] aborts when the connection of the request closes, which is how
-   *   the caller of a call gives up
-   * @param {Record<string, unknown>} [headers] of the request in lower case, for its trace context
-   * @returns {Promise<object>}
-   */
-  async deliver(body, signal, headers) {
-    return this.#dispatcher.deliverRequest(body, signal, traceOf(headers ?? {}));
   }
 
   /** Stops serving everybody, completes open pushes, and ends the session. */

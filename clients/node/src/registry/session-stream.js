@@ -2,7 +2,6 @@
 import { describe } from '../endpoint.js';
 import { SwitchboardError, errorBody, errorOf } from '../errors.js';
 import { TAKEN } from './dispatch.js';
-import { withKind } from './legacy.js';
 import { setLoopTimeout } from './loop-timeout.js';
 import { traceOf } from './trace.js';
 
@@ -39,8 +38,8 @@ const AS_TEXT = { binary: false };
 export const ENVELOPE_BYTES = 64;
 
 /**
- * @typedef {{ version?: number, gateway: string, heartbeat_ms: number, frame_bytes_max: number,
- *   pushes_max: number, push_bytes_max: number }} Hello
+ * @typedef {{ gateway: string, heartbeat_ms: number, frame_bytes_max: number, pushes_max: number,
+ *   push_bytes_max: number }} Hello
  * @typedef {(status: number, body: any) => void} OnResponse
  */
 
@@ -129,11 +128,6 @@ export class SessionStream {
     const { localAddress: host, localPort: port } = this.#tcp ?? {};
     if (!host || !port) return undefined;
     return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
-  }
-
-  /** Whether the carrier is of 0.4.0, and refuses the fields and operations of later versions. */
-  get isFirstVersion() {
-    return (this.hello.version ?? 1) < 2;
   }
 
   get isSilent() {
@@ -249,16 +243,12 @@ export class SessionStream {
 
   /** @param {{ type: string, seq: number, body: any }} frame */
   #serve(frame) {
-    const { type, seq, body: sent } = frame;
+    const { type, seq, body } = frame;
     this.#received = seq;
     if (type !== 'deliver' && type !== 'query') return this.#answer(seq, {});
 
-    const body = type === 'deliver' && !sent.kind ? withKind(sent) : sent;
     if ('traceparent' in frame) body.trace = traceOf(frame);
-    if (typeof body.data_b64 === 'string') {
-      body.data = Buffer.from(body.data_b64, 'base64');
-      body.data_b64 = undefined;
-    }
+    if (typeof body.data_b64 === 'string') body.data = Buffer.from(body.data_b64, 'base64');
 
     const caller = type === 'query' || body.kind === 'call' ? new AbortController() : undefined;
     const result =
@@ -275,9 +265,9 @@ export class SessionStream {
         this.#handlers.error(error);
         return {};
       })
-      .then((body) => {
+      .then((answer) => {
         this.#cancellable.delete(seq);
-        if (!caller?.signal.aborted) this.#answer(seq, body);
+        if (!caller?.signal.aborted) this.#answer(seq, answer);
       });
   }
 

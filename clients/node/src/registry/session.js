@@ -126,10 +126,6 @@ export class Session {
     return this.#unsent.size > 0 || this.topics.hasUnsent || this.members.hasUnsent;
   }
 
-  get renewEveryMs() {
-    return this.#renewEveryMs;
-  }
-
   /** Longest pause before the next request, if nothing is unsent. */
   get pauseMs() {
     return this.#pending.size > 0 ? RETRY_MS : Math.min(this.#renewEveryMs, this.members.retryInMs);
@@ -235,17 +231,6 @@ export class Session {
     if (this.hasUnsent) this.onChange();
   }
 
-  /** Forgets the member rules. The directory must have no member of the current session. */
-  forgetMemberRules() {
-    if (this.members.rules.version > 0) {
-      for (const entry of this.sockets.values()) {
-        entry.members = undefined;
-        entry.rooms = undefined;
-      }
-    }
-    this.members = this.#newMembers();
-  }
-
   /**
    * Finds a socket by the ID of its connection: the number of the session, and the serial.
    * @param {string} id
@@ -341,7 +326,7 @@ export class Session {
       if (this.#inFlight.length > 0) this.#seq++;
     }
 
-    this.weakenLateTakeovers();
+    this.#weakenLateTakeovers();
 
     const ops = this.#inFlight;
     return {
@@ -353,7 +338,7 @@ export class Session {
   }
 
   /** Changes the operations of the latest batch, so that a late one displaces nobody. */
-  weakenLateTakeovers() {
+  #weakenLateTakeovers() {
     for (const [operation, entry] of this.#takeovers) {
       if (isLate(entry)) operation.policy = 'oldest_wins';
     }
@@ -417,6 +402,16 @@ export class Session {
     this.#unsent.clear();
     this.#endOutage();
     this.#resumeAll();
+  }
+
+  #forgetMemberRules() {
+    if (this.members.rules.version > 0) {
+      for (const entry of this.sockets.values()) {
+        entry.members = undefined;
+        entry.rooms = undefined;
+      }
+    }
+    this.members = this.#newMembers();
   }
 
   /** @returns {Members} */
@@ -522,7 +517,7 @@ export class Session {
     this.#inFlight = [];
     this.#unsent.clear();
     this.topics.restart();
-    this.forgetMemberRules();
+    this.#forgetMemberRules();
     this.#isRejoining = true;
 
     for (const entry of this.sockets.values()) {
@@ -627,14 +622,6 @@ export class Session {
   #resumeAll() {
     for (const entry of this.#waiters.keys()) this.resume(entry);
   }
-}
-
-/**
- * Whether a process of 0.4.0 refuses a request, because it knows no member rules.
- * @param {Batch} batch
- */
-export function needsMemberRules(batch) {
-  return batch.member_rules || batch.ops.some((operation) => 'topic' in operation || 'version' in operation);
 }
 
 /**

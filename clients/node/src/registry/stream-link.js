@@ -1,8 +1,7 @@
 /**
- * Way to the cluster for a process without a listener: the session stream. The link renews the
- * session on its current stream, and looks for another carrier while that stream is in doubt.
+ * Way of a session to the cluster. The link renews the session on its current session stream, and
+ * looks for another carrier while that stream is in doubt.
  */
-import { randomUUID } from 'node:crypto';
 import { Addresses, roundOver } from '../addresses.js';
 import { backoff } from '../cluster.js';
 import { json } from '../encoding.js';
@@ -70,8 +69,6 @@ export class StreamLink {
   /** Index of the next URL. A random start spreads the processes over the gateways. */
   #next;
   #attachment = 0;
-  /** Nonce of a session that replaces one with members. @type {string | undefined} */
-  #nextNonce;
   #reconnects = 0;
   /** Stream of the latest attachment. @type {SessionStream | undefined} */
   #current;
@@ -163,7 +160,8 @@ export class StreamLink {
 
     const limit = new AbortController();
     const cancel = setLoopTimeout(REQUEST_MS, () => limit.abort());
-    const end = { method: 'DELETE', path: `/v1/sessions/${id}`, body: json({ fenced: true }), signal: limit.signal };
+    const body = json({ nonce: this.#identity.nonce, fenced: true });
+    const end = { method: 'DELETE', path: `/v1/sessions/${id}`, body, signal: limit.signal };
 
     for (const endpoint of this.#cluster.inTurn()) {
       const response = this.#cluster.send(endpoint, end, this.#cluster.attemptMs);
@@ -290,8 +288,6 @@ export class StreamLink {
       const sentAt = performance.now();
       await ask(stream, 'attach', body, withinMs, (answer) => this.#adopt(stream, answer, sentAt));
 
-      this.#identity.nonce = body.nonce;
-      this.#nextNonce = undefined;
       this.#next = this.#cluster.endpoints.indexOf(endpoint) + 1;
     } catch (error) {
       stream.close();
@@ -300,27 +296,20 @@ export class StreamLink {
   }
 
   /**
-   * Body of the next `attach`. A carrier refuses the fields of later versions.
+   * Body of the next `attach`.
    * @param {SessionStream} stream
    * @param {Endpoint} endpoint
    */
   #nextAttachment(stream, endpoint) {
-    const body = { ...this.#identity, attachment: ++this.#attachment, session: this.#session.id, arrays: true };
-    if (stream.isFirstVersion) return this.#session.members.hasSent ? { ...body, ...this.#startOver() } : body;
-
-    const socket = stream.localAddress ?? new URL(endpoint.urlOf('/')).host;
-    return { ...body, kinds: true, socket, reattach_ms: this.#reattachMs };
-  }
-
-  /**
-   * Fields that open a new session at a carrier through which the members of the current one could
-   * never leave. Throws while the lease leaves time to find another carrier.
-   */
-  #startOver() {
-    if (this.#session.mayLive) throw new SwitchboardError('unavailable', 'the gateway is too old for member rules');
-
-    this.#nextNonce ??= randomUUID();
-    return { session: undefined, nonce: this.#nextNonce };
+    return {
+      ...this.#identity,
+      attachment: ++this.#attachment,
+      session: this.#session.id,
+      arrays: true,
+      kinds: true,
+      socket: stream.localAddress ?? new URL(endpoint.urlOf('/')).host,
+      reattach_ms: this.#reattachMs,
+    };
   }
 
   /**
@@ -336,7 +325,6 @@ export class StreamLink {
     this.#isSyncFailing = false;
     if (this.#session.id) this.#reconnects++;
 
-    if (stream.isFirstVersion && !this.#session.members.hasSent) this.#session.forgetMemberRules();
     this.#session.renew(answer, sentAt);
     this.#sync();
     this.#pushes.use(stream);
@@ -431,10 +419,7 @@ export class StreamLink {
     else if (!isOutdated && this.#session.isOutage) this.#log.fault('unavailable', error);
 
     this.#schedule('retrying');
-
-    // The former stream may have carried the first member while this one was attaching.
-    const isTooOld = this.#current?.isFirstVersion && this.#session.members.hasSent;
-    if (isTooOld || (status !== 400 && status !== 413)) this.#doubtSync();
+    if (status !== 400 && status !== 413) this.#doubtSync();
   }
 
   #doubtSync() {

@@ -4,7 +4,7 @@ import { DEADLINE_MS } from '../cluster.js';
 import { SwitchboardError, errorOf, isTransient } from '../errors.js';
 import { PushQueue } from '../push-queue.js';
 import { copyOfBytes, errorResult, pushResult, pushTerms } from '../pushes.js';
-import { LostPushes, abortedError } from './lost-pushes.js';
+import { LostPushes } from './lost-pushes.js';
 import { ENVELOPE_BYTES } from './session-stream.js';
 
 /**
@@ -191,7 +191,7 @@ export class StreamPushes {
     const { resolve, reject } = pending;
     const abort = () => {
       if (!this.#settle(pending)) return;
-      pending.failure = abortedError();
+      pending.failure = new SwitchboardError('unknown', 'the caller has aborted the push');
       // The push still takes room in the queue, and may hold up a change of the stream.
       this.#sweepBy(0);
       reject(signal.reason);

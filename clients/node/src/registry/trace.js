@@ -6,7 +6,7 @@
  */
 
 /**
- * @param {Record<string, unknown>} fields of a frame, or headers
+ * @param {Record<string, unknown>} frame
  * @returns {Trace | undefined}
  */
 export function traceOf({ traceparent, tracestate }) {

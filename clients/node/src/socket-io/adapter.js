@@ -18,7 +18,7 @@ const EVENT_PACKET = 2;
 /** Room of the sockets that one broadcast leaves out. No application can name it. */
 const FENCED = /** @type {any} */ (Symbol('fenced'));
 
-/** `data` of a question for sockets that needs only their IDs. A server of 0.4.0 ignores it. */
+/** `data` of a question for sockets that needs only their IDs. */
 const ONLY_IDS = 'ids';
 
 export class SwitchboardAdapter extends Adapter {

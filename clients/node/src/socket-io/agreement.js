@@ -1,7 +1,6 @@
 /**
  * Agreement of the servers on `targeted`. While a deployment changes the setting, a server without
- * a pattern has not joined the topics of its rooms, so these rooms go to all servers. Likewise,
- * records are sent only while no server of 0.4.0 is there.
+ * a pattern has not joined the topics of its rooms, so these rooms go to all servers.
  */
 
 /**
@@ -12,19 +11,12 @@
 /** Interval of the checks whether a server that differs has ended, and between two attempts. */
 const AGAIN_MS = 2000;
 
-/** Time for which a server of 0.4.0 still counts after its session. It may open another one. */
-const RETURN_MS = 60_000;
-
 export class Agreement {
   #routes;
   #cluster;
   /** Patterns of the sessions that lack one of ours. @type {Map<string, string[]>} */
   #differing = new Map();
-  /** Sessions that read no records. @type {Set<string>} */
-  #older = new Set();
-  #olderUntil = 0;
   #hasHeardAll = false;
-  #isExchanging = false;
   #round = 0;
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
@@ -41,29 +33,18 @@ export class Agreement {
     this.#apply();
   }
 
-  /** Whether all servers read records. */
-  get allowsRecords() {
-    return this.#hasHeardAll && !this.#isExchanging && this.#older.size === 0 && performance.now() >= this.#olderUntil;
-  }
-
   /** Tells all servers the patterns of this one, and learns theirs. */
   async exchange() {
     const round = ++this.#round;
-    this.#isExchanging = true;
     const { answers, error } = await this.#cluster.exchange();
-
-    if (round === this.#round) {
-      this.#hasHeardAll = !error;
-      this.#isExchanging = false;
-    }
+    if (round === this.#round) this.#hasHeardAll = !error;
 
     for (const answer of answers) this.note(answer);
     this.#apply();
   }
 
   /** @param {Message} message with the patterns of another server */
-  note({ from = '', data: patterns, records }) {
-    if (!records) this.#older.add(from);
+  note({ from = '', data: patterns }) {
     if (!this.#routes.patterns.every((pattern) => patterns.includes(pattern))) this.#differing.set(from, patterns);
     this.#apply();
   }
@@ -80,7 +61,7 @@ export class Agreement {
     const isCurrent = this.#hasHeardAll && !this.#isClosed;
     this.#routes.agree((pattern) => isCurrent && others.every((patterns) => patterns.includes(pattern)));
 
-    if (this.#isClosed || (this.#hasHeardAll && others.length === 0 && this.#older.size === 0)) return;
+    if (this.#isClosed || (this.#hasHeardAll && others.length === 0)) return;
     this.#timer ??= setTimeout(() => this.#review(), AGAIN_MS).unref();
   }
 
@@ -88,12 +69,9 @@ export class Agreement {
     if (!this.#hasHeardAll) await this.exchange();
 
     const check = async (/** @type {string} */ session) => {
-      if (!(await this.#cluster.isGone(session))) return;
-      this.#differing.delete(session);
-      if (this.#older.delete(session)) this.#olderUntil = performance.now() + RETURN_MS;
+      if (await this.#cluster.isGone(session)) this.#differing.delete(session);
     };
-    const sessions = new Set([...this.#differing.keys(), ...this.#older]);
-    await Promise.all([...sessions].map(check));
+    await Promise.all([...this.#differing.keys()].map(check));
 
     this.#timer = undefined;
     this.#apply();

@@ -166,7 +166,7 @@ export class Hub {
   send(topics, message, onReceipt) {
     this.#shutdown?.expectMessage();
     if (this.routes.joining.size > 0) message.joining = [this.#address, ...this.#someJoining(topics)];
-    this.#outbox.add(topics, encode(message, !this.#shutdown && this.#agreement.allowsRecords), onReceipt);
+    this.#outbox.add(topics, encode(message, true), onReceipt);
   }
 
   /**

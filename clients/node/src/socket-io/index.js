@@ -36,8 +36,7 @@ export { SwitchboardAdapter };
  */
 
 /**
- * @typedef {OwnSettings & Omit<RegistrySettings, 'deliverUrl' | 'deliverSecret' | 'deliverBatches'
- *   | 'onMessage'>} AdapterSettings
+ * @typedef {OwnSettings & Omit<RegistrySettings, 'onMessage'>} AdapterSettings
  * @typedef {import('./emitter.js').EmitterSettings} EmitterSettings
  * @typedef {import('./hub.js').AdapterStatus} AdapterStatus
  */

@@ -7,7 +7,7 @@ export const EVENT = 'socket.io';
 
 /**
  * @typedef {string | number} Room
- * @typedef {string | number} QuestionId a number in the questions of 0.4.0
+ * @typedef {string} QuestionId
  * @typedef {[type: 'bytes' | 'date', ...path: (string | number)[]]} Special
  * @typedef {[text: string, ...path: (string | number)[]]} OddNumber NaN or an infinity
  * @typedef {{ special: Special[], numbers?: OddNumber[], attachments?: Buffer[] }} Extras
@@ -23,12 +23,12 @@ export const EVENT = 'socket.io';
  * @property {Room[]} [except]
  * @property {{ volatile?: boolean, compress?: boolean }} [flags]
  * @property {any} [data]
- * @property {Special[]} [special] places in `data` of the values that JSON does not have
- * @property {OddNumber[]} [numbers] likewise; 0.4.0 would take these for dates in `special`
+ * @property {Special[]} [special] places in `data` of bytes and dates
+ * @property {OddNumber[]} [numbers] places of the numbers that JSON does not have
  * @property {[address: string, id: QuestionId]} [ask] sender of a question, and its ID
  * @property {QuestionId} [re] ID of the question that an `answer` or an `ack` belongs to
  * @property {string} [from] session that sends `patterns`, or that got the question of an answer
- * @property {boolean} [records] whether the sender of `patterns` reads records, unlike 0.4.0
+ * @property {true} [records] in every message with patterns: the sender reads records
  * @property {boolean} [absent] whether the sender of an `answer` lacks the namespace
  * @property {[address: string, ...topics: string[]]} [joining] unconfirmed topics of the sender
  */
@@ -36,7 +36,8 @@ export const EVENT = 'socket.io';
 /**
  * Encodes a message. Bytes and dates survive only on the way to a client and back, as with Redis.
  * @param {Message} message
- * @param {boolean} [mayBeRecord] whether all receivers read records, which need no base64
+ * @param {boolean} [mayBeRecord] whether the way to the cluster carries bytes. A record needs no
+ *   base64
  * @returns {string | Buffer}
  */
 export function encode(message, mayBeRecord = false) {

@@ -303,7 +303,7 @@ export class Outbox {
   }
 
   /**
-   * Tells the servers of these topics of a loss, in a message that gateways of all releases carry.
+   * Tells the servers of these topics of a loss.
    * @param {string[]} topics
    */
   #sendNotice(topics) {

@@ -1,9 +1,9 @@
 /**
  * Questions to other servers. Each waits for the servers that got it, as long as they live.
  *
- * No two questions in a fleet have the same ID, because a server of 0.4.0 sends its answers to all
- * servers during an outage. Only the receipt of a question lists the sessions that got it. An answer
- * can precede that receipt by seconds, and until then its ID is the proof that its sender was asked.
+ * No two questions in a fleet have the same ID. Only the receipt of a question lists the sessions
+ * that got it. An answer can precede that receipt by seconds, and until then its ID is the proof
+ * that its sender was asked.
  */
 import { randomBytes } from 'node:crypto';
 import { setLoopTimeout } from '../registry/loop-timeout.js';

@@ -30,9 +30,6 @@ GRACE = 5.0
 REFUSALS = (301, 302, 307, 308, 400, 401, 403, 404, 405, 407, 411, 413, 414, 415, 421, 431)
 """Statuses with which a process or a proxy refuses a request before it passes anything on."""
 
-NO_ROUTE = "there is no route"
-"""Start of the message with which all releases without calls answer these routes."""
-
 RetryScope = Literal["none", "elsewhere", "later"]
 """Further attempts that can mend a failure. `elsewhere`: one at each other process. `later`: also
 further rounds, until the deadline."""
@@ -230,8 +227,6 @@ def _of_failure(error: SwitchboardError) -> tuple[CallResult, RetryScope]:
         return CallNotSent(named, error, found), _retry_scope_of(body)
     elif error.status == 429:
         return CallNotSent("rate_limited", error), "none"
-    elif code == "not_found" and str(error).startswith(NO_ROUTE):
-        return CallNotSent("no_calls", _restated(error, code, "the server knows no calls; upgrade it")), "elsewhere"
     elif error.status in REFUSALS:
         raise error
 

@@ -27,8 +27,6 @@ class Message(_Origin, total=False):
     """Topic under which the socket gets the message."""
     data: Any
     """Any JSON value, or bytes."""
-    data_b64: str
-    """Only with a `deliver_url`: a binary payload, in place of `data`."""
 
 
 class Client(Protocol):

@@ -1,6 +1,5 @@
 """Requests of the cluster to the sockets of a registry: pushes, calls, releases and notices."""
 
-import asyncio
 import inspect
 from collections.abc import Callable, Coroutine
 from functools import partial
@@ -8,11 +7,9 @@ from typing import Any
 
 from ._clients import Message
 from ._encoding import Json
-from ._legacy import with_kind
 from ._reading import UNREADABLE
 from ._registrations import Registration
 from ._session import Session
-from ._traces import Trace
 from ._writes import Writes
 
 Answer = Coroutine[Any, Any, Json]
@@ -28,12 +25,6 @@ class Deliveries:
         self._writes = Writes(session)
         self.on_envelope: Callable[[Json], Answer | Json] | None = None
         """Receiver of all pushes to the session of a relay."""
-
-    def start_request(self, body: Json, trace: Trace) -> Answer:
-        """Starts the deliveries of a request to a `deliver_url`."""
-        if "batch" in body:
-            return _gathered([asyncio.create_task(self.start_request(one, trace)) for one in body["batch"]])
-        return self.start(with_kind(body) | {"trace": trace})
 
     def start(self, body: Json) -> Answer:
         """Starts a delivery. Deliveries reach a socket in the order of these calls, provided that
@@ -114,10 +105,6 @@ class Deliveries:
 
 async def immediate(answer: Json) -> Json:
     return answer
-
-
-async def _gathered(answers: list[asyncio.Task[Json]]) -> Json:
-    return {"batch": await asyncio.gather(*answers)}
 
 
 def _named(names: list[str], receipts: list[Json]) -> Json:

@@ -11,7 +11,7 @@ from pathlib import PurePath
 from typing import Any
 from urllib.parse import urlencode
 
-LIBRARY_VERSION = "0.6.0"
+LIBRARY_VERSION = "0.7.0"
 """Written by `deploy/package/versions`, because a bundle has no metadata."""
 
 NAME_LENGTH_MAX = 128

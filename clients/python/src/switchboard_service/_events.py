@@ -1,6 +1,6 @@
 """Events of watches and webhooks."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Literal, get_args
 
 from ._encoding import Json, decode
@@ -46,7 +46,7 @@ class Change:
     topic: str | None = None
     meta: Json | None = None
     meta_version: int | None = None
-    cause: str | None = field(default=None, kw_only=True, compare=False)
+    cause: str | None = None
     """In the `gateway.down` of a server: `closed`, `crashed`, `cut_off` or `key_revoked`."""
 
 

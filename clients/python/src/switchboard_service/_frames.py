@@ -48,7 +48,7 @@ def parse(message: bytes, is_binary: bool) -> Json:
 
     if frame.get("type") == "deliver":
         if "traceparent" in frame:
-            frame["body"]["trace"] = read_trace(frame.items())
+            frame["body"]["trace"] = read_trace(frame)
 
         encoded = frame["body"].pop("data_b64", None)
         if is_binary:

@@ -136,15 +136,13 @@ class Batch(Generic[Event]):
         return self.is_done or (item in self.results and self.is_partly_answered)
 
     def read(self, part: bytes) -> None:
-        """Takes a part of the response. A line has one result, or from 0.4.0 all of them."""
+        """Takes a part of the response. Each line has the result of one item."""
         *lines, self.unread = (self.unread + part).split(b"\n")
         for line in filter(None, lines):
             match answer := read_json(line):
                 case {"index": int(index)} if 0 <= index < len(self.sent):
                     del answer["index"]
                     self.results[self.sent[index]] = answer
-                case {"results": list(results)} if len(results) == len(self.sent):
-                    self.results = dict(zip(self.sent, results, strict=True))
 
     def answer(self, item: Item) -> Json | None:
         """Answer of the single route, or `None` if the call has to send its own request."""
@@ -233,7 +231,7 @@ class Gatherer(Generic[Event]):
             batch.failure = error
             return
 
-        # Nothing was pushed. The cause is an earlier release, a limit, a proxy or a malformed item.
+        # Nothing was pushed. The cause is a limit, a proxy or a malformed item.
         items_max = min(self._items_max(batch.url), len(batch.sent) // 2 if error.status == 413 else 1)
         self._lowered[batch.url] = _LoweredLimit(items_max, time.monotonic() + REFUSAL)
         batch.failure = None

@@ -66,8 +66,8 @@ class Members:
     members: list[Member] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)
     """Gateways that have subscribers and can't name them."""
-    revision: int = field(default=0, kw_only=True, compare=False)
-    """Revision of the first page."""
+    revision: int = field(default=0, compare=False)
+    """Revision of the first page. Two reads of the same members are equal in spite of it."""
 
 
 def user(name: UserId, options: ReadOptions) -> Call[User]:

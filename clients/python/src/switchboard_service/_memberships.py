@@ -18,8 +18,6 @@ from ._known_rules import KnownRules
 from ._registrations import Registration
 from ._topics import Topics
 
-OPERATIONS = frozenset(("join_member", "leave_member", "members_reported"))
-
 SCAN_STEPS = 4000
 """Subscriptions that are compared with new rules before one request, which blocks the loop."""
 
@@ -48,19 +46,15 @@ class Memberships:
     def __init__(self, topics: Topics) -> None:
         self.scan_rooms: Callable[[], Scan] | None = None
         """Search of an adapter through its rooms that are no topics."""
-        self.is_paused = False
-        """Whether operations wait, because the next carrier may refuse them."""
         self._topics = topics
         self._new: dict[tuple[Registration, str], NewSubscription] = {}
         self._unregistered: set[int] = set()
         """Sockets from before this session whose registrations have no result yet."""
-        self.forget()
+        self._forget()
 
-    def forget(self) -> None:
-        """Drops the rules and all memberships. The session must have none in the directory."""
+    def _forget(self) -> None:
+        """Drops the rules and all memberships."""
         self.rules = KnownRules()
-        self.has_sent = False
-        """Whether a batch of this session has had one of the `OPERATIONS`."""
         self.unsent: dict[Membership, None] = {}
         self.refused: dict[Membership, None] = {}
         """Memberships beyond the limit whose subscriptions stay, in the order of their probes."""
@@ -81,7 +75,7 @@ class Memberships:
 
     def restart(self, serials: Iterable[int]) -> None:
         """Begins a new session, in which these sockets are registered again."""
-        self.forget()
+        self._forget()
         self._unregistered = set(serials)
 
     def adopt(self, field: Json | None) -> None:
@@ -143,13 +137,11 @@ class Memberships:
 
     @property
     def has_work(self) -> bool:
-        if self.is_paused:
-            return False
         return bool(self.unsent or self._scan or self.rules.is_behind) or self._report() != self._report_sent
 
     def take(self, most: int) -> list[Json]:
         """Operations for the next batch."""
-        if not self.rules.version or self.is_paused or not most:
+        if not self.rules.version or not most:
             return []
 
         self._advance_scan(most)
@@ -165,7 +157,6 @@ class Memberships:
             if self._differs(membership):
                 operations.append(self._send(membership))
 
-        self.has_sent |= bool(operations)
         return operations
 
     def confirm_report(self, version: int) -> None:
@@ -277,11 +268,6 @@ class Memberships:
 
         if self.scan_rooms:
             yield from self.scan_rooms()
-
-
-def has_member_content(request: Json) -> bool:
-    """Whether a process from before member rules refuses a `sync`."""
-    return "member_rules" in request or any(operation["op"] in OPERATIONS for operation in request["ops"])
 
 
 def _membership_of(registration: Registration, topic: str) -> Membership:

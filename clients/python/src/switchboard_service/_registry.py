@@ -4,39 +4,32 @@ import asyncio
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Literal, Unpack, cast
+from typing import Literal, Unpack
 
-from . import _calls, _pushes
+from . import _calls
 from ._calls import CallResult
 from ._clients import Client
 from ._deliveries import MessageHandler
 from ._description import application_name
 from ._encoding import Encoder, Json, listed, milliseconds, present
 from ._errors import SwitchboardError
-from ._failover import ATTEMPT, Call, Cluster
-from ._options import ConnectionCallOptions, PushOptions, RegistryPushOptions, UserCallOptions, check
+from ._failover import ATTEMPT, Cluster
+from ._options import ConnectionCallOptions, RegistryPushOptions, UserCallOptions, check
 from ._pools import Authorities
 from ._processes import Process, abandon, this_process
 from ._pushes import PushResult
-from ._reading import read_json
 from ._registrations import Registration, checked
 from ._reporting import log
 from ._runtime import Runtime, Settings
 from ._session import Session
 from ._status import ClusterHandlers, Status
-from ._stream_link import StreamLink
 from ._topics import APP_TOPIC_BYTES_MAX, TOPIC_BYTES_MAX, check_topic
-from ._traces import read_trace
 from ._transport import AsyncTransport
 from ._users import UserId, user_name
 from ._waiting import in_time, running_loop
-from ._webhooks import Headers, WebhookVerifier
 
-HTTP_LEASE = 3.0
-"""Default lease with a `deliver_url`, in seconds."""
-
-STREAM_LEASE = 10.0
-"""Default lease on a session stream. A direct one shows a death at once, so this can be longer."""
+LEASE = 10.0
+"""Default lease, in seconds. A direct stream shows a death at once, so the lease can be long."""
 
 CLOSE_WAIT = 1.0
 """Longest wait for the `close` of a refused client, in seconds."""
@@ -47,8 +40,8 @@ CALLS_MAX = 10_000
 
 class Registry:
     """Session of one server process in the directory. It can be created at import, starts in the
-    event loop that first uses it, and lasts until `close`. On a session stream it starts anew in a
-    forked child, and after the end of its loop."""
+    event loop that first uses it, and lasts until `close`. It starts anew in a forked child, and
+    after the end of its loop."""
 
     _runtime: Runtime | None = None
 
@@ -58,7 +51,6 @@ class Registry:
         *,
         application: str | None = None,
         gateway: str | None = None,
-        deliver_url: str | None = None,
         key: str | None = None,
         app: str | None = None,
         ca: Authorities = None,
@@ -69,8 +61,6 @@ class Registry:
         on_message: MessageHandler | None = None,
         on_cluster_lost: Callable[[SwitchboardError], object] | None = None,
         on_cluster_regained: Callable[[], object] | None = None,
-        deliver_secret: str | None = None,
-        deliver_batches: bool = False,
         encoder: Encoder | None = None,
     ) -> None:
         """`apis` are URLs of some gateways. `gateway` is the name of this process, unique in the
@@ -87,42 +77,28 @@ class Registry:
         in replies, and in `meta`.
 
         `on_cluster_lost` and `on_cluster_regained`, functions or coroutine functions, are called by
-        turns when the `state` of `status` changes between `connected` and `disconnected`.
-
-        With a `deliver_url` the registry opens no stream, and the server passes POST requests at
-        that URL to `deliver`. The cluster signs them with `deliver_secret`, and with
-        `deliver_batches` joins the pushes of a batch in one request."""
+        turns when the `state` of `status` changes between `connected` and `disconnected`."""
         if calls_max < 1:
             raise ValueError("calls_max: not a positive integer")
-        self._has_stream = deliver_url is None
-        if self._has_stream and (deliver_secret is not None or deliver_batches):
-            raise ValueError("deliver_secret and deliver_batches need a deliver_url")
-        if not self._has_stream and reattach is not None:
-            raise ValueError("reattach has no effect with a deliver_url")
 
         if lease is None:
-            lease = STREAM_LEASE if self._has_stream else HTTP_LEASE
+            lease = LEASE
         apis = apis if isinstance(apis, str) else list(apis)
 
         # Half a lease leaves time for a second request.
         link = AsyncTransport(Cluster(apis, key, app, deadline=lease, attempt=lease / 2, encoder=encoder), ca)
-        self._pusher = link.with_cluster(Cluster(apis, key, app, deadline=None, attempt=ATTEMPT, encoder=encoder))
-        self._caller = self._pusher if self._has_stream else link
+        self._caller = link.with_cluster(Cluster(apis, key, app, deadline=None, attempt=ATTEMPT, encoder=encoder))
 
         opening = {
             "gateway": gateway,
             "url": url,
             "lease_ms": milliseconds(lease),
-            "deliver_url": deliver_url,
-            "deliver_secret": deliver_secret,
-            "deliver_batches": deliver_batches or None,
             "reattach_ms": milliseconds(reattach),
         }
         handlers = ClusterHandlers(on_cluster_lost, on_cluster_regained)
         application = application_name(application)
         self._settings = Settings(link, application, present(opening), calls_max, on_message, handlers)
         self._encoder = encoder
-        self._verifier = None if deliver_secret is None else WebhookVerifier(deliver_secret)
         # A key can belong to an app. The cluster then has the last word.
         self._topic_bytes_max = APP_TOPIC_BYTES_MAX if key or app else TOPIC_BYTES_MAX
 
@@ -131,9 +107,6 @@ class Registry:
         self._closed_in: Process | None = None
         self._locks: dict[Process, threading.Lock] = {}
         """Lock of the start in each process, because a fork can copy a taken one."""
-
-        if not self._has_stream and running_loop():
-            self.start()
 
     def __del__(self) -> None:
         # `on_message` still has a use for the session.
@@ -240,7 +213,7 @@ class Registry:
 
     async def push_to_user(self, user: UserId, data: object, **options: Unpack[RegistryPushOptions]) -> PushResult:
         """Pushes a JSON value, or bytes, to all connections of a user. The key needs the role
-        `push`. On a stream, pushes arrive in the order in which their coroutines start."""
+        `push`. Pushes arrive in the order in which their coroutines start."""
         return await self._push({"user": user_name(user)}, data, options)
 
     async def push_to_connection(
@@ -281,28 +254,6 @@ class Registry:
         call = _calls.to_connection(self._caller.cluster, connection, event, data, options)
         return await self._caller.call_client(call)
 
-    async def deliver(self, body: Json | bytes, headers: Headers | None = None) -> Json:
-        """Handles a request to `deliver_url`, and returns the JSON of the response. Cancel it when
-        the connection of the request closes, which is how a caller gives up.
-
-        With a `deliver_secret` it needs the body as it was received, and the headers. It raises
-        `SwitchboardError` with the code `signature` if the request is not genuine."""
-        if self._has_stream:
-            raise RuntimeError("the registry has no deliver_url")
-
-        if not self._verifier:
-            request = read_json(body) if isinstance(body, bytes) else body
-        elif isinstance(body, bytes) and headers is not None:
-            request = self._verifier.verify(body, headers)
-        else:
-            raise SwitchboardError("signature", "with deliver_secret, deliver needs the raw body and the headers")
-
-        runtime = self._started()
-        # A closed registry still answers that its connections are gone.
-        if not (runtime and runtime.session.is_closing):
-            runtime = self._start()
-        return await runtime.deliveries.start_request(request, read_trace(headers.items()) if headers else {})
-
     async def close(self) -> None:
         """Stops serving everybody, and takes this process out of the directory. After a fork, the
         session stays with the parent."""
@@ -314,16 +265,12 @@ class Registry:
                 await runtime.in_loop(runtime.close())
 
     def _started(self) -> Runtime | None:
-        """Runtime of this process. On a stream, this forgets one that can't go on."""
+        """Runtime of this process. This forgets one that can't go on."""
         runtime = self._runtime
         if runtime is None:
             return None
 
-        is_inherited = runtime.process != this_process()
-        if not self._has_stream:
-            return None if is_inherited else runtime
-
-        if is_inherited:
+        if runtime.process != this_process():
             abandon(runtime)
         elif runtime.has_ended or runtime.is_stranded:
             runtime.drop()
@@ -345,9 +292,6 @@ class Registry:
                 raise RuntimeError("the event loop of the registry has ended")
             return runtime
 
-        if self._runtime and not self._has_stream and self._runtime.process != this_process():
-            # A second process would need a `deliver_url` of its own.
-            raise RuntimeError("the registry belongs to another process: create one in each worker")
         if running_loop() is None:
             raise RuntimeError("the first use of the registry needs a running event loop")
 
@@ -359,7 +303,7 @@ class Registry:
         """Runtime in which a socket is open."""
         if self._closed_in == this_process():
             return None
-        runtime = self._started() if self._has_stream else self._start()
+        runtime = self._started()
         return runtime if runtime and runtime.session.is_open(registration) else None
 
     async def _until(self, registration: Registration, holds: Callable[[Session, Registration], bool]) -> bool:
@@ -386,30 +330,8 @@ class Registry:
             raise ValueError("a name is missing or empty")
 
         runtime = self._start()
-        if isinstance(runtime.link, StreamLink):
-            return await runtime.in_loop(runtime.link.pushes.push(receiver, data, options))
-
-        try:
-            result = await self._pusher.run(_by_http(receiver, data, cast(PushOptions, options), self._encoder))
-        except asyncio.CancelledError:
-            runtime.report_loss(receiver, SwitchboardError("unknown", "the caller of the push was cancelled"))
-            raise
-
-        if isinstance(result, _pushes.Unsettled):
-            runtime.report_loss(receiver, result.error)
-        return result
+        return await runtime.in_loop(runtime.link.pushes.push(receiver, data, options))
 
 
 def _is_settled(session: Session, registration: Registration, holds: Callable[[Session, Registration], bool]) -> bool:
     return not session.is_open(registration) or holds(session, registration)
-
-
-def _by_http(receiver: Json, data: object, options: PushOptions, encoder: Encoder | None) -> Call[PushResult]:
-    match next(iter(receiver.items())):
-        case "user" | "connection" | "topic" as kind, name:
-            return _pushes.to_one((kind, name), data, options, encoder)
-        case "topics", topics:
-            return _pushes.to_topics(topics, data, options, encoder)
-        case "session", session:
-            return _pushes.to_session(session, data, options, encoder)
-    return _pushes.to_everybody(data, options, encoder)

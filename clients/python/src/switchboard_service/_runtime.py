@@ -14,8 +14,6 @@ from typing import Any, TypeVar
 from ._deliveries import Deliveries, MessageHandler
 from ._description import description_header
 from ._encoding import Json
-from ._errors import SwitchboardError
-from ._http_link import HttpLink
 from ._processes import this_process
 from ._reporting import log
 from ._session import Session
@@ -51,19 +49,13 @@ class Runtime:
         self.deliveries = Deliveries(self.session, settings.on_message)
 
         identity = {"gateway": _default_name(), "nonce": uuid.uuid4().hex, **settings.opening}
-        self.link: HttpLink | StreamLink
-        if "deliver_url" in identity:
-            self.link = HttpLink(self.session, settings.transport, identity)
-            context = None
-        else:
-            headers = description_header(settings.application)
-            self.link = StreamLink(self.session, self.deliveries, settings.transport, identity, headers)
-            # The request that happens to come first must not lend its trace to all deliveries.
-            context = contextvars.Context()
+        headers = description_header(settings.application)
+        self.link = StreamLink(self.session, self.deliveries, settings.transport, identity, headers)
 
         self._transport = settings.transport
         self._lease = identity["lease_ms"] / 1000
-        self._task = asyncio.create_task(self._run(), context=context)
+        # The request that happens to come first must not lend its trace to all deliveries.
+        self._task = asyncio.create_task(self._run(), context=contextvars.Context())
 
     @property
     def has_ended(self) -> bool:
@@ -76,13 +68,9 @@ class Runtime:
         return not loop.is_running() and not self.session.sockets and running_loop() is not None
 
     def status(self) -> Status:
-        status = self.session.status()
         link = self.link
-        if not isinstance(link, StreamLink):
-            return status
-
         return replace(
-            status,
+            self.session.status(),
             carrier=link.carrier,
             queued_pushes=link.pushes.count,
             queued_push_bytes=link.pushes.size,
@@ -94,13 +82,6 @@ class Runtime:
         if asyncio.get_running_loop() is self.session.loop:
             return await work
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self.session.loop))
-
-    def report_loss(self, receiver: Json, cause: SwitchboardError) -> None:
-        """Reports a push that was given up, from any loop."""
-        if running_loop() is self.session.loop:
-            self.link.losses.add(receiver, cause)
-        elif not self.has_ended:
-            self.session.loop.call_soon_threadsafe(self.link.losses.add, receiver, cause)
 
     async def close(self) -> None:
         self.session.close()
@@ -115,8 +96,7 @@ class Runtime:
     def drop(self) -> None:
         """Gives up the session while its loop does not run."""
         self.session.health.close()
-        if isinstance(self.link, StreamLink):
-            self.link.drop()
+        self.link.drop()
         if not self.session.loop.is_closed():
             self.session.loop.call_soon_threadsafe(self._task.cancel)
 

@@ -1,8 +1,8 @@
 """Session of one process: its sockets and topics, the batches of their changes, and its lease.
 
 One request at a time carries all changes, renews the lease, and brings back which sockets to close.
-A batch is repeated until it has results, so no change is lost, and none takes effect twice. A link
-does the sending: by HTTP, or on a session stream.
+A batch is repeated until it has results, so no change is lost, and none takes effect twice. The
+link does the sending.
 """
 
 import asyncio
@@ -85,7 +85,7 @@ class Session:
         """Whether the application has dropped the registry."""
         self._draining = draining
         self._serve_until = 0.0
-        self.renew_every = RETRY
+        self._renew_every = RETRY
         self._is_outage = False
         """Whether requests have had no results for `OUTAGE`."""
         self._outage_timer: asyncio.TimerHandle | None = None
@@ -101,7 +101,7 @@ class Session:
         """Operations that are repeated until they have results."""
         self._takeovers: list[_Takeover] = []
         """Takeovers among them, with their sockets."""
-        self.answered = float("-inf")
+        self._answered = float("-inf")
         """Time of the latest response."""
         self._seq = 0
 
@@ -311,7 +311,7 @@ class Session:
             if self._batch:
                 self._seq += 1
 
-        self.weaken_late_takeovers()
+        self._weaken_late_takeovers()
 
         pending = list(itertools.islice(self._pending, CHANGES_MAX))
         request = present({"seq": self._seq if self._batch else None, "ops": self._batch, "pending": pending})
@@ -319,7 +319,7 @@ class Session:
             request["member_rules"] = True
         return request
 
-    def weaken_late_takeovers(self) -> None:
+    def _weaken_late_takeovers(self) -> None:
         """Changes the operations of the latest request, so that a late one displaces nobody."""
         for operation, registration in self._takeovers:
             if is_late(registration):
@@ -333,9 +333,9 @@ class Session:
     def renew(self, answer: Json, sent: float, request: Json | None = None) -> None:
         """Acts on the response to a `sync`, or without a `request` to an `attach`. The lease counts
         from `sent`. Raises the error of a batch that has no results."""
-        self.answered = time.monotonic()
+        self._answered = time.monotonic()
         self._serve_until = sent + answer["serve_ms"] / 1000
-        self.renew_every = answer["renew_every_ms"] / 1000
+        self._renew_every = answer["renew_every_ms"] / 1000
         self.revision = answer["revision"]
         if answer.get("warning"):
             log.warning("Switchboard: %s", answer["warning"])
@@ -362,7 +362,7 @@ class Session:
 
     def may_live(self) -> bool:
         """Whether the lease may still run. It outlasts the time of serving by one renewal."""
-        return self._serve_until > 0 and time.monotonic() < self._serve_until + self.renew_every
+        return self._serve_until > 0 and time.monotonic() < self._serve_until + self._renew_every
 
     def fence(self) -> None:
         """Stops serving exclusive users, because the session is over."""
@@ -381,7 +381,7 @@ class Session:
         if self._unsent or self.topics.unsent or self.memberships.has_work:
             return
 
-        seconds = RETRY if self._pending else self.renew_every
+        seconds = RETRY if self._pending else self._renew_every
         if self.memberships.refused:
             seconds = min(seconds, PROBE_PAUSE)
         await pause(seconds, unless=self._changed)
@@ -396,7 +396,7 @@ class Session:
             for serial in list(itertools.islice(self._unsent, most)):
                 registration = self.sockets.get(serial)
                 if registration and is_takeover(registration):
-                    if registration._arrived > self.answered:
+                    if registration._arrived > self._answered:
                         break
                     self._takeovers.append(_Takeover(self._unsent[serial], registration))
                     if is_late(registration):

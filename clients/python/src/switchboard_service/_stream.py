@@ -46,8 +46,6 @@ class Stream:
         self.limits = Limits(0, 0, 0, 0)
         self.carrier: str | None = None
         """Name of the gateway."""
-        self.version = 1
-        """Version of the protocol that the carrier speaks."""
         self.end: SwitchboardError | None = None
         """Reason why the stream is closed."""
         self.is_silent = False
@@ -118,7 +116,6 @@ class Stream:
             case "hello" if not self._opened.done():
                 self.limits = Limits(*(int(frame[name]) for name in Limits._fields))
                 self.carrier = frame.get("gateway")
-                self.version = int(frame.get("version", 1))
                 self._opened.set_result(None)
                 self._watch_silence()
             case "response":

@@ -9,7 +9,6 @@ import contextlib
 import itertools
 import random
 import time
-import uuid
 from collections.abc import Callable
 from typing import Any
 
@@ -17,11 +16,9 @@ from . import _queries
 from ._deliveries import Answer, Deliveries, immediate
 from ._encoding import Json, encode, present
 from ._errors import SwitchboardError
-from ._failover import Round
-from ._http_link import end_session
-from ._legacy import with_kind
+from ._failover import Call, Round
 from ._lost_pushes import LostPushes
-from ._reporting import cause_of
+from ._reporting import cause_of, log
 from ._session import RETRY, Session
 from ._spare_attempts import abandon, endless_turns, race
 from ._stream import Listener, Response, Stream
@@ -53,11 +50,8 @@ PAUSE_MAX = 2.0
 EAGER_PAUSE_MAX = 0.4
 """Longest pause while the session may live, in seconds."""
 
-SOCKET_VERSION = 2
-"""First version in which an `attach` can have `kinds`, `socket` and `reattach_ms`."""
-
-MEMBERS_VERSION = 2
-"""First version in which a `sync` can have memberships."""
+END = b'{"fenced":true}'
+"""Body of the request that ends a session, whose process serves nobody any more."""
 
 # Statuses of a `sync` after which its stream renews nothing.
 GONE = 410
@@ -69,7 +63,7 @@ FAULTS = (1002, 1008, 1009, 4401)
 HINTS = {
     401: "check the key of the registry",
     403: "the key needs the role gateway",
-    404: "check the app, and that the gateways run a release with session streams",
+    404: "check the app, and that `apis` has the ports of the API",
     409: "each process needs its own name: leave out `gateway`",
 }
 
@@ -93,8 +87,6 @@ class StreamLink:
         self._transport = transport
         self._identity = identity
         self._headers = headers
-        self._next_nonce = uuid.uuid4().hex
-        """Nonce that opens a new session even if the cluster still has the current one."""
 
         self._current: Stream | None = None
         self._streams: dict[Stream, None] = {}
@@ -155,11 +147,24 @@ class StreamLink:
     async def _end(self) -> None:
         if self._current and self.is_usable():
             ended: asyncio.Future[Response] = asyncio.Future()
-            self._current.request("end", b'{"fenced":true}', ended.set_result)
+            self._current.request("end", END, ended.set_result)
             if await in_time(ended, ENDING) and isinstance(ended.result(), dict):
                 return
 
-        await end_session(self._session, self._transport, ENDING)
+        await self._end_by_request()
+
+    async def _end_by_request(self) -> None:
+        """Ends a session that has no working stream, whose users would stay online for a lease."""
+        session = self._session.id
+        if session is None:
+            return
+
+        body = encode({"nonce": self._identity["nonce"], "fenced": True})
+        end = Call("DELETE", f"/v1/sessions/{session}", lambda *_: None, body=body, deadline=ENDING)
+        try:
+            await self._transport.run(end)
+        except SwitchboardError as error:
+            log.warning("Switchboard: the session %s ends with its lease: %s", session, error)
 
     # Renewals
 
@@ -367,41 +372,26 @@ class StreamLink:
             if self._needs_carrier.is_set():
                 await self._attach(stream, seconds)
         finally:
-            if self._session.memberships.is_paused:
-                self._session.memberships.is_paused = False
-                self._session.sync_soon()
             if stream is not self._current:
                 stream.close("the attempt is over")
 
     def _next_attachment(self, stream: Stream) -> Json:
-        body = {**self._identity, "attachment": next(self._attachments), "session": self._session.id}
-        if stream.version >= SOCKET_VERSION:
-            body["kinds"] = True
-            body["socket"] = stream.local_address
-        else:
-            body.pop("reattach_ms", None)
-
-        if stream.version < MEMBERS_VERSION and self._session.memberships.has_sent:
-            # This carrier could never end the memberships of the session.
-            if self._session.may_live():
-                raise SwitchboardError("unavailable", "the gateway is too old for member rules")
-            body["session"] = None
-            body["nonce"] = self._next_nonce
+        body = {
+            **self._identity,
+            "attachment": next(self._attachments),
+            "session": self._session.id,
+            "kinds": True,
+            "socket": stream.local_address,
+        }
         return present(body)
 
     async def _attach(self, stream: Stream, seconds: float) -> None:
         request = self._next_attachment(stream)
         sent = time.monotonic()
         refusals = list[SwitchboardError]()
-        lacks_members = stream.version < MEMBERS_VERSION
-        # The former stream must not send the first membership meanwhile.
-        self._session.memberships.is_paused = lacks_members
 
         def settle(response: Response) -> bool:
             if isinstance(response, dict):
-                if lacks_members:
-                    self._session.memberships.forget()
-                self._use_nonce(request["nonce"])
                 self._session.renew(response, sent)
                 self._switch_to(stream)
             elif response:
@@ -415,11 +405,6 @@ class StreamLink:
             if refusals:
                 raise refusals[0]
             raise stream.end or SwitchboardError("unavailable", "no response to attach")
-
-    def _use_nonce(self, nonce: str) -> None:
-        if nonce == self._next_nonce:
-            self._identity["nonce"] = nonce
-            self._next_nonce = uuid.uuid4().hex
 
     def _switch_to(self, stream: Stream) -> None:
         former = self._current
@@ -461,7 +446,7 @@ class StreamLink:
 
     def _start(self, frame: Json) -> Answer | Json:
         if frame.get("type") == "deliver":
-            body = frame["body"] if "kind" in frame["body"] else with_kind(frame["body"])
+            body = frame["body"]
             on_envelope = self._deliveries.on_envelope
             if on_envelope and body["kind"] == "session" and "data_error" not in body:
                 return on_envelope(body)

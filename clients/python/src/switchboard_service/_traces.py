@@ -3,10 +3,10 @@
 Servers pass whole messages to their clients, so the context is no key of a message.
 """
 
-from collections.abc import Iterable
 from typing import Any, cast
 
 from ._clients import Message
+from ._encoding import Json
 
 Trace = dict[str, str]
 
@@ -20,9 +20,8 @@ def trace_of(message: Message) -> Trace:
     return getattr(message, "trace", {})
 
 
-def read_trace(fields: Iterable[tuple[str, Any]]) -> Trace:
-    """Trace context among the fields of a frame, or the headers of a request."""
-    return {name.lower(): value for name, value in fields if name.lower() in ("traceparent", "tracestate")}
+def read_trace(frame: Json) -> Trace:
+    return {name: frame[name] for name in ("traceparent", "tracestate") if name in frame}
 
 
 def with_trace(message: Message, trace: Trace) -> Message:

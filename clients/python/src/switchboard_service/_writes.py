@@ -17,7 +17,7 @@ REMEMBERED_MAX = 65_536
 """Number of remembered writes, as in the gateways of Switchboard."""
 
 TIMEOUT_MS = 1900
-"""`timeout_ms` of a push from a release that does not send it: 2 s, less the way back."""
+"""Default `timeout_ms` of a delivery: 2 s, less the way back."""
 
 OVERDUE_MAX = 1024
 """Writes that may wait for one socket beyond their timeout."""
@@ -152,7 +152,7 @@ class Writes:
 
 def _content(push: Json) -> tuple[Message, bytes | None]:
     """Message of a push, and its fingerprint if the push can come again."""
-    message = cast(Message, {name: push[name] for name in ("event", "data", "data_b64", "from") if name in push})
+    message = cast(Message, {name: push[name] for name in ("event", "data", "from") if name in push})
     return message, _fingerprint(message) if push.get("keyed") else None
 
 

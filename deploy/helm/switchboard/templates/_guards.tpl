@@ -140,10 +140,6 @@ ignores a lower pod that is not ready. A ready pod proves that there is a majori
 {{- $nodes := .Values.nodes -}}
 {{- $orphan := printf "`kubectl delete statefulset --namespace %s %s --cascade=orphan`, which leaves the pods running" .Release.Namespace $name -}}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
-{{- /* The chart of 0.3.0 left `rollingUpdate` to its default, which no server-side apply removes. */ -}}
-{{- if and (eq ($nodes.updateStrategy | default "") "OnDelete") .spec.updateStrategy.rollingUpdate (not (dig "metadata" "annotations" "switchboard/pod-checksum" "" .)) -}}
-{{- fail (printf "nodes.updateStrategy can't change in the StatefulSet of an older chart. Run %s, and upgrade again" $orphan) -}}
-{{- end -}}
 {{- if ne (len .spec.volumeClaimTemplates | eq 2) $nodes.backups.enabled -}}
 {{- fail (printf "nodes.backups.enabled changes the volumes of a StatefulSet. Run %s, and upgrade again. Then delete the pods of the nodes one at a time, each when all are ready. Begin with node 0: Kubernetes makes no pod again while a lower one has the former volumes" $orphan) -}}
 {{- end -}}

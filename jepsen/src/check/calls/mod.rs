@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
-use switchboard::directory::ConnectionId;
+use switchboard_directory::ConnectionId;
 
 use crate::history::{Event, History, Kind, Operation};
 use crate::verdict::{Anomaly, CheckResult};

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use switchboard::directory::limits::FORMER_GATEWAYS_MAX;
+use switchboard_directory::limits::FORMER_GATEWAYS_MAX;
 
 use crate::history::History;
 use crate::verdict::{Anomaly, CheckResult};

@@ -40,11 +40,14 @@ pub struct Session {
     pub epoch: u64,
     /// Requested lease.
     pub lease: Duration,
+    /// Fields that name the process and its session in each request.
+    identity: Value,
     service: Service,
     serial: AtomicU64,
     /// Locked during a numbered batch, so that batches arrive in order.
     numbered: Mutex<NumberedBatches>,
-    handled: AtomicU64,
+    /// Whether a copy of a batch got no answer, and so may renew the session at any later time.
+    has_lost_batch: AtomicBool,
     over: AtomicBool,
 }
 
@@ -69,10 +72,16 @@ impl Session {
         let lease_ms = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
         let body = json!({ "gateway": name, "nonce": format!("{name}-{}", rng.u64(..)), "lease_ms": lease_ms });
         while !*stop.borrow() {
-            let url = format!("{}/v1/sessions", service.any(rng));
+            let url = format!("{}/v1/sessions:sync", service.any(rng));
             let opening = async {
                 match service.post(&url, &body, ANSWER_WITHIN).await {
-                    Ok(reply) => Outcome::Ok(reply.body),
+                    Ok(reply) => {
+                        Outcome::Ok(json!({ "epoch": epoch_of(&reply), "lease_ms": lease_ms }))
+                    }
+                    // The request also renews the new session, which may be all that has failed.
+                    Err(failure @ Failure::Refused { status: 500.., .. }) => {
+                        Outcome::Info(failure.to_string())
+                    }
                     Err(failure) => failure.of_write(),
                 }
             };
@@ -80,27 +89,33 @@ impl Session {
             let opened = client
                 .perform(("open", name), body.clone(), ANSWER_WITHIN * 2, opening)
                 .await;
-            if let Outcome::Ok(body) = opened
-                && let Some(epoch) = body["epoch"].as_u64()
+            if let Outcome::Ok(opened) = opened
+                && let Some(epoch) = opened["epoch"].as_u64()
             {
-                return Some(Arc::new(Self::granted(service, epoch, lease)));
+                return Some(Arc::new(Self::granted(service, &body, epoch, lease)));
             }
             pause(Duration::from_millis(100), stop).await;
         }
         None
     }
 
-    fn granted(service: &Service, epoch: u64, lease: Duration) -> Self {
+    fn granted(service: &Service, opening: &Value, epoch: u64, lease: Duration) -> Self {
+        // No session has this lease. So a request for a session that is over is refused, and opens
+        // none that the history would lack.
+        let identity = json!({
+            "gateway": opening["gateway"], "nonce": opening["nonce"], "session": format!("s-{epoch}"), "lease_ms": 0,
+        });
         Self {
             epoch,
             lease,
+            identity,
             service: service.clone(),
             serial: AtomicU64::new(service.used_serials + 1),
             numbered: Mutex::new(NumberedBatches {
                 next: 1,
                 unresolved: None,
             }),
-            handled: AtomicU64::new(0),
+            has_lost_batch: AtomicBool::new(false),
             over: AtomicBool::new(false),
         }
     }
@@ -123,6 +138,52 @@ impl Session {
     /// Whether the session is over, according to the directory or because it was ended here.
     pub fn is_over(&self) -> bool {
         self.over.load(Ordering::Relaxed)
+    }
+
+    /// Whether a batch without an answer may still renew the session.
+    pub fn has_lost_batch(&self) -> bool {
+        self.has_lost_batch.load(Ordering::Relaxed)
+    }
+
+    /// Renews the lease at one process, and applies the batch in `body`, if there is one.
+    ///
+    /// # Errors
+    /// With the code `gone` when a renewal finds the session over. A batch may then have been
+    /// applied just before the end.
+    pub async fn sync(
+        &self,
+        api: &str,
+        mut body: Value,
+        within: Duration,
+    ) -> Result<Reply, Failure> {
+        let is_batch = body["ops"].is_array();
+        for (name, value) in self.identity.as_object().into_iter().flatten() {
+            body[name] = value.clone();
+        }
+
+        let url = format!("{api}/v1/sessions:sync");
+        match self.service.post(&url, &body, within).await {
+            Ok(reply) if reply.body["error"].is_object() => {
+                let is_temporary = reply.body["error"]["temporary"] == true;
+                let status = if is_temporary { 503 } else { 409 };
+                Err(Failure::of_answer(status, &reply.body))
+            }
+            Err(Failure::Refused {
+                status: 400, why, ..
+            }) if why.starts_with("lease_ms") => {
+                self.over.store(true, Ordering::Relaxed);
+                let why = "the session is over".to_owned();
+                if is_batch {
+                    return Err(Failure::Unknown(why));
+                }
+                Err(Failure::Refused {
+                    status: 410,
+                    code: "gone".to_owned(),
+                    why,
+                })
+            }
+            answer => answer,
+        }
     }
 
     /// Renews the session until it is over or `stop` is set. Records each attempt as `renew`, and
@@ -153,24 +214,11 @@ impl Session {
     }
 
     async fn renew(&self, client: &mut Client, rng: &mut Rng) {
-        let url = format!(
-            "{}/v1/sessions/{}/renew",
-            self.service.any(rng),
-            self.name()
-        );
-        let body = json!({ "handled_revision": self.handled.load(Ordering::Relaxed) });
-        let mut is_gone = false;
+        let api = self.service.any(rng);
         let renewing = async {
-            match self
-                .service
-                .send(Method::PUT, &url, &[], Some(&body), ANSWER_WITHIN)
-                .await
-            {
+            match self.sync(&api, json!({}), ANSWER_WITHIN).await {
                 Ok(reply) => Outcome::Ok(reply.body),
-                Err(failure) => {
-                    is_gone = matches!(&failure, Failure::Refused { code, .. } if code == "gone");
-                    failure.of_write()
-                }
+                Err(failure) => failure.of_write(),
             }
         };
         let outcome = client
@@ -184,26 +232,24 @@ impl Session {
 
         if let Outcome::Ok(answer) = outcome {
             self.release(rng, &answer).await;
-        } else if is_gone {
-            self.over.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Unregisters the requested connections and confirms this with the next renewal. The directory
-    /// hides them already, so readers see no change.
+    /// Unregisters the requested connections. The directory hides them already, so readers see no
+    /// change.
     async fn release(&self, rng: &mut Rng, answer: &Value) {
-        let asked = answer["release"]
+        let asked = answer["requests"]
             .as_array()
             .into_iter()
             .flatten()
-            .filter_map(Value::as_str);
+            .filter_map(|request| request["connection"].as_str());
         let serials = asked.filter_map(|id| id.rsplit_once('-')?.1.parse::<u64>().ok());
         let ops: Vec<Value> = serials
             .map(|serial| json!({ "op": "unregister", "serial": serial }))
             .collect();
-        let done = ops.is_empty() || self.once(rng, &json!({ "ops": ops })).await.is_ok();
-        if let Some(revision) = answer["revision"].as_u64().filter(|_| done) {
-            self.handled.fetch_max(revision, Ordering::Relaxed);
+        if !ops.is_empty() {
+            // After a failure, the next renewal names the connections again.
+            self.once(rng, &json!({ "ops": ops })).await.ok();
         }
     }
 
@@ -242,6 +288,7 @@ impl Session {
                         status: 400..=428, ..
                     },
                 ) => return Err(unknown.unwrap_or(failure)),
+                Err(failure @ Failure::Unknown(_)) if self.is_over() => return Err(failure),
                 Err(failure @ Failure::Unknown(_)) => unknown = Some(failure),
                 Err(Failure::Refused { .. }) => {}
             }
@@ -250,16 +297,14 @@ impl Session {
     }
 
     async fn once(&self, rng: &mut Rng, body: &Value) -> Result<Reply, Failure> {
-        let url = format!(
-            "{}/v1/sessions/{}/batch",
-            self.service.any(rng),
-            self.name()
-        );
-        let answer = self.service.post(&url, body, ANSWER_WITHIN).await;
-        if let Err(Failure::Refused { code, .. }) = &answer
-            && code == "fenced"
-        {
-            self.over.store(true, Ordering::Relaxed);
+        let api = self.service.any(rng);
+        let answer = self.sync(&api, body.clone(), ANSWER_WITHIN).await;
+        match &answer {
+            Err(Failure::Refused { code, .. }) if code == "fenced" => {
+                self.over.store(true, Ordering::Relaxed)
+            }
+            Err(Failure::Unknown(_)) => self.has_lost_batch.store(true, Ordering::Relaxed),
+            _ => {}
         }
         answer
     }
@@ -275,7 +320,7 @@ impl Session {
                     Method::DELETE,
                     &url,
                     &[],
-                    Some(&json!({ "fenced": true })),
+                    Some(&json!({ "nonce": self.identity["nonce"], "fenced": true })),
                     ANSWER_WITHIN,
                 )
                 .await
@@ -293,4 +338,13 @@ impl Session {
             )
             .await
     }
+}
+
+/// Epoch of the session in an answer.
+fn epoch_of(reply: &Reply) -> Option<u64> {
+    reply.body["session"]
+        .as_str()?
+        .strip_prefix("s-")?
+        .parse()
+        .ok()
 }

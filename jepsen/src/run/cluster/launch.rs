@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::Path;
 
-use switchboard::simulation::LIMITS_VARIABLE;
+use switchboard_runtime::simulation::LIMITS_VARIABLE;
 use switchboard_test_kit::{Launch, StartError, arguments, run_command};
 
 use super::{Cluster, Credentials, HarnessError, Host, Process, READY_WITHIN, Shim, sweep};

@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
-use switchboard::node;
+use switchboard_node as node;
 use switchboard_test_kit::arguments::{HOST_API_PORT, HOST_PEER_PORT};
 use switchboard_test_kit::http::{Client as HttpClient, Method};
 use switchboard_test_kit::{self as kit, ClusterApi, StartError};

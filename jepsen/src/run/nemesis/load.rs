@@ -167,12 +167,8 @@ async fn stop(cluster: &mut Cluster) -> Result<(), HarnessError> {
     cluster.revive(FAMILY).await
 }
 
-/// Gives each member a snapshot to load. The cluster must be whole, and all of this version.
+/// Gives each member a snapshot to load. The cluster must be whole.
 async fn take_snapshots(cluster: &Cluster) -> Result<(), FaultError> {
-    if cluster.plan().previous.is_some() {
-        let why = "another version may not vote during its load";
-        return Err(FaultError::Skipped(why.to_owned()));
-    }
     if !cluster.is_regrouped() {
         return Err(choice::enough());
     }

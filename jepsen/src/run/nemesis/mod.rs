@@ -203,10 +203,9 @@ pub const FAULTS: &[Fault] = &[
 ];
 
 /// Faults that `all` selects. It omits the faults that stand for a choice of others, old copies,
-/// which change how the cluster begins, upgrades without another version of the program, and held
-/// loads with one. With a message store, it has the faults of the store in place of those of
-/// clocks: after a loss, only a steady clock makes offsets grow, and the checker places gaps by
-/// their offsets.
+/// which change how the cluster begins, and upgrades without another version of the program. With a
+/// message store, it has the faults of the store in place of those of clocks: after a loss, only a
+/// steady clock makes offsets grow, and the checker places gaps by their offsets.
 pub fn all(other_version: bool, store: Option<Engine>) -> impl Iterator<Item = Fault> {
     let alone = |fault: &Fault| {
         ![network::PARTITION.name, packets::PACKETS.name, OLD_COPY].contains(&fault.name)
@@ -223,7 +222,6 @@ pub fn all(other_version: bool, store: Option<Engine>) -> impl Iterator<Item = F
         .filter(alone)
         .filter(fits)
         .filter(move |fault| other_version || fault.name != upgrade::UPGRADE.name)
-        .filter(move |fault| !other_version || fault.family != load::FAMILY)
 }
 
 /// Short description of the faults of a run.

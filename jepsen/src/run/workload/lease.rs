@@ -137,7 +137,9 @@ async fn hold(context: &Context, number: usize, users: &[String], mut rng: Rng) 
         };
         tokio::join!(keeping, registering);
         if number >= HOLDING && !session.is_over() {
-            client.observe("silent", &session.name(), Value::Null);
+            if !session.has_lost_batch() {
+                client.observe("silent", &session.name(), Value::Null);
+            }
             pause(WATCHED, &context.stop).await;
         }
     }

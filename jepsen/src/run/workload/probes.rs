@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use serde_json::{Value, json};
-use switchboard_test_kit::http::Method;
 use switchboard_test_kit::{Socket, SocketEvent};
 use tokio::time::{Instant, sleep};
 
@@ -137,8 +136,7 @@ impl Probes {
         let user = format!("probe-{}-{serial}", self.name());
         let register = json!({ "op": "register", "serial": serial, "user": user, "device": "d" });
         let ops = json!({ "ops": [register, { "op": "unregister", "serial": serial }] });
-        let url = format!("{}/v1/sessions/{}/batch", self.place.api, session.name());
-        match self.service.post(&url, &ops, WITHIN).await {
+        match session.sync(&self.place.api, ops, WITHIN).await {
             Ok(reply) if reply.body["results"][0]["ok"] == true => Outcome::Ok(Value::Null),
             // Delayed probes can overtake each other after a pause, and the directory refuses a
             // serial below a later one.
@@ -149,15 +147,9 @@ impl Probes {
 
     /// Renews the session through the API of a directory node.
     pub(super) async fn renew(self: Arc<Self>) -> Outcome {
-        let url = format!(
-            "{}/v1/sessions/{}/renew",
-            self.place.api,
-            self.session().name()
-        );
-        let body = json!({ "handled_revision": 0 });
         match self
-            .service
-            .send(Method::PUT, &url, &[], Some(&body), WITHIN)
+            .session()
+            .sync(&self.place.api, json!({}), WITHIN)
             .await
         {
             Ok(_) => Outcome::Ok(Value::Null),

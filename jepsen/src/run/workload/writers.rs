@@ -209,7 +209,16 @@ impl Writer {
     }
 
     /// Sends a batch, and returns its results if they are known.
-    async fn batch(&mut self, session: &Session, ops: Vec<Value>) -> Option<Value> {
+    async fn batch(&mut self, session: &Session, mut ops: Vec<Value>) -> Option<Value> {
+        // The checkers need the revision of the batch. The grant of a passing connection has it in
+        // every release that a run starts.
+        let serial = session.serials(1);
+        let marker = ops.len();
+        ops.push(
+            json!({ "op": "register", "serial": serial, "user": format!("marker-{}", self.name) }),
+        );
+        ops.push(json!({ "op": "unregister", "serial": serial }));
+
         let asked = json!({ "epoch": session.epoch, "ops": ops });
         let (name, rng) = (session.name(), &mut self.rng);
         let batching = async {
@@ -217,7 +226,12 @@ impl Writer {
                 .batch(rng, BatchMode::Numbered, Value::Array(ops))
                 .await
             {
-                Ok(Reply { body, .. }) => Outcome::Ok(body),
+                Ok(Reply { mut body, .. }) => {
+                    if let Some(granted) = body["results"][marker]["granted"].as_u64() {
+                        body["revision"] = granted.into();
+                    }
+                    Outcome::Ok(body)
+                }
                 Err(failure @ (Failure::Refused { .. } | Failure::Unknown(_))) => {
                     failure.of_write()
                 }

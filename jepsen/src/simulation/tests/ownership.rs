@@ -190,18 +190,21 @@ fn where_the_oldest_wins_a_client_behind_its_own_lost_socket_is_told_to_return()
     });
 }
 
-/// Opens the session of a custom gateway, and returns its path.
-fn open_session(script: &mut Script, at: Process, gateway: &str, lease: Duration) -> String {
-    let session = json!({ "gateway": gateway, "lease_ms": lease.as_millis() });
-    let opened = script.post(at, "/v1/sessions", &session);
-    assert_eq!(opened.status, 201, "{opened:?}");
-    format!("/v1/sessions/{}", opened.body["session"].as_str().unwrap())
+/// Opens the session of a custom gateway, and returns the request that renews it.
+fn open_session(script: &mut Script, at: Process, gateway: &str, lease: Duration) -> Value {
+    let mut renewal = json!({ "gateway": gateway, "nonce": "n", "lease_ms": lease.as_millis() });
+    let mut opened = script.post(at, "/v1/sessions:sync", &renewal);
+    assert_eq!(opened.status, 200, "{opened:?}");
+    renewal["session"] = opened.body["session"].take();
+    renewal
 }
 
 /// Registers a connection of ann, and returns the result.
-fn register(script: &mut Script, at: Process, session: &str, serial: u64, policy: &str) -> Value {
+fn register(script: &mut Script, at: Process, renewal: &Value, serial: u64, policy: &str) -> Value {
     let op = json!({ "op": "register", "serial": serial, "user": "ann", "policy": policy });
-    let mut answer = script.post(at, &format!("{session}/batch"), &json!({ "ops": [op] }));
+    let mut body = renewal.clone();
+    body["ops"] = json!([op]);
+    let mut answer = script.post(at, "/v1/sessions:sync", &body);
     assert_eq!(answer.status, 200, "{answer:?}");
     answer.body["results"][0].take()
 }
@@ -219,8 +222,9 @@ fn a_claim_outlives_the_leader_and_the_next_one_counts_a_whole_lease() {
         register(script, node, &old, 1, "newest_wins");
 
         // The custom gateway ends the session without the promise that it stopped serving.
+        let path = format!("/v1/sessions/{}", old["session"].as_str().unwrap());
         assert_eq!(
-            script.request(node, "DELETE", &old, String::new()).status,
+            script.request(node, "DELETE", &path, String::new()).status,
             204
         );
         assert!(script.connections(node, "ann").is_empty());
@@ -239,7 +243,7 @@ fn a_claim_outlives_the_leader_and_the_next_one_counts_a_whole_lease() {
         script.wait(lease - margin);
         assert!(script.connections(node, "ann").is_empty());
         script.wait(margin + SOON);
-        let epoch = new.trim_start_matches("/v1/sessions/s-");
+        let epoch = new["session"].as_str().unwrap().trim_start_matches("s-");
         assert_eq!(script.connections(node, "ann"), [format!("c-{epoch}-1")]);
     });
 }

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use serde_json::json;
-use switchboard::gateway::Settings;
+use switchboard_gateway::Settings;
 
 use super::clients::Client;
 use super::script::Process::{Gateway, Node};

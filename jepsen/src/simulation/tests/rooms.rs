@@ -1,6 +1,6 @@
 //! Members of topics (I18) through the faults that move or end memberships.
 
-use switchboard::gateway::Settings;
+use switchboard_gateway::Settings;
 
 use super::script::Process::Gateway;
 use super::script::{CLEAN_UP, FAILOVER, PATIENCE, SHARED, SOON, simulate};

@@ -8,8 +8,8 @@ use std::{env, thread};
 
 use fastrand::Rng;
 use futures_util::FutureExt;
-use switchboard::directory::{Handover, Per, Policy};
-use switchboard::gateway::Settings;
+use switchboard_directory::{Handover, Per, Policy};
+use switchboard_gateway::Settings;
 use switchboard_test_support::effort;
 use tokio::task::JoinHandle;
 
@@ -69,7 +69,7 @@ pub(super) fn simulate(
         return;
     };
 
-    switchboard::telemetry::install_metrics();
+    switchboard_api::telemetry::install_metrics();
 
     // A separate thread, because this one may have drawn random numbers already.
     let seed = seed.parse().expect("the seed is a number");

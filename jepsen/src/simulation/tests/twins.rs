@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use switchboard::gateway::Settings;
+use switchboard_gateway::Settings;
 
 use super::clients::Client;
 use super::script::Process::{Gateway, Node};

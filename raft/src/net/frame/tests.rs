@@ -143,7 +143,7 @@ fn greetings_survive_a_round_trip() {
     let hellos = (
         text(),
         [number(), number(), number(), number()],
-        any::<(u8, u8)>(),
+        (0..=SPEAKS.0, SPEAKS.1..),
         formats(),
     );
     for_all(
@@ -158,9 +158,13 @@ fn greetings_survive_a_round_trip() {
                 purpose: Purpose::Vote,
                 speaks,
                 formats,
-                membership: None,
+                membership: MembershipVersion {
+                    node: from,
+                    applied_at: to,
+                    ..MembershipVersion::default()
+                },
             };
-            assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
+            assert_eq!(Hello::decode(&hello.encode()), Ok((hello, SPEAKS.1)));
         },
     );
     let refusal = prop_oneof![
@@ -190,6 +194,27 @@ fn greetings_survive_a_round_trip() {
     round_trips(refusal.prop_map(Greeting::Refused));
     round_trips(any::<u8>().prop_map(|version| Greeting::Welcome { version }));
     round_trips(formats());
+}
+
+#[test]
+fn a_node_that_is_too_old_is_told_the_step_between() {
+    for speaks in [(1, 1), (1, 4)] {
+        let start: HelloStart = (
+            "prod".to_owned(),
+            [1, 1001, 2, 1002],
+            Purpose::Append,
+            speaks,
+        );
+        let hello = postcard::to_extend(&(start, [3u8, 6, 3]), vec![HELLO_FORMAT]).unwrap();
+
+        let refusal = Hello::decode(&hello).unwrap_err();
+        let expected = Refusal::Version {
+            theirs: speaks,
+            ours: (5, 5),
+        };
+        assert_eq!(refusal, expected);
+        assert!(refusal.to_string().contains("through 0.6.0"), "{refusal}");
+    }
 }
 
 #[test]
@@ -244,12 +269,22 @@ fn appends_survive_a_round_trip() {
         number(),
         option::of(space),
         maybe_ok(option::of(log_id()), error),
+        any::<bool>(),
+        option::of(prop::sample::select(vec![
+            Stall::Disk,
+            Stall::Apply,
+            Stall::Requests,
+        ])),
     );
-    round_trips(answers.prop_map(|(number, short, result)| AppendAnswer {
-        number,
-        short,
-        result,
-    }));
+    round_trips(
+        answers.prop_map(|(number, short, result, loading, stall)| AppendAnswer {
+            number,
+            short,
+            result,
+            loading,
+            stall,
+        }),
+    );
 }
 
 #[test]
@@ -354,12 +389,12 @@ fn reads_and_questions_about_members_survive_a_round_trip() {
 
 #[test]
 fn a_call_is_its_number_and_then_its_body() {
-    let read = |version| {
-        let vote = Some(Vote::new_committed(7, 3));
-        ReadMessage { vote }.request(300, version).unwrap()
+    let vote = Some(Vote::new_committed(7, 3));
+    let read = Request {
+        number: 300,
+        body: ReadMessage { vote },
     };
-    assert_eq!(read(SENDS_VOTE - 1), [0xac, 2][..]);
-    assert_eq!(read(SENDS_VOTE), [0xac, 2, 1, 7, 3, 1][..]);
+    assert_eq!(encode(&read).unwrap(), [0xac, 2, 1, 7, 3, 1][..]);
     assert_eq!(
         encode(&Request {
             number: 300,

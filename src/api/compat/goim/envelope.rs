@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Serializer;
 use serde_json::ser::Formatter;
-use switchboard_wire::bodies::ErrorBody;
+use switchboard_wire::http::ErrorBody;
 
 use crate::Error;
 

@@ -13,8 +13,8 @@ use serde::Serialize;
 use switchboard_directory::Role;
 use switchboard_directory::{Epoch, Session, Topic};
 use switchboard_push::view::{Need, TopicSessions};
-use switchboard_wire::bodies::TopicCount;
 use switchboard_wire::goim;
+use switchboard_wire::http::TopicCount;
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
 use super::arguments::{integer, require, text};

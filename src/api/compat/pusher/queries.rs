@@ -297,7 +297,7 @@ async fn connections(api: Api, request: SignedRequest) -> Answer {
 
     let path = format!("/v1/stats?consistency=linearizable&app={id}");
     let answer = Deadline::after(api.limits.read_timeout)
-        .limit(api.backend.pass_on(&path))
+        .limit(api.forward(&path))
         .await;
 
     let stats = answer

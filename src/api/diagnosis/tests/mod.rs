@@ -4,8 +4,8 @@ mod restarts;
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use switchboard_wire::bodies::{Cluster, Gateway, Member, PushResults, Server, ServerList};
-use switchboard_wire::bodies::{MessageStoreReport, ServerState};
+use switchboard_wire::http::{Cluster, Gateway, Member, PushResults, Server, ServerList};
+use switchboard_wire::http::{MessageStoreReport, ServerState};
 
 use super::*;
 
@@ -63,6 +63,7 @@ fn healthy() -> Facts {
 fn pushes(fields: &Value) -> PushResults {
     let none = json!({
         "interval_ms": 5000, "intervals": [], "failing": [], "without_deliver_url": [], "unknown": [],
+        "outages": [], "shared_deliver_url": [],
     });
     parsed(merged(none, fields))
 }
@@ -248,9 +249,9 @@ fn a_stalled_node_is_no_spare() {
 #[test]
 fn only_a_process_that_runs_is_blamed_for_a_missing_report() {
     let found = healthy()
-        .with_session("old", &json!({}))
+        .with_session("far", &json!({}))
         .with_session("frozen", &json!({ "lease_remaining_ms": 1000 }))
-        .with_pushes(&json!({ "unknown": ["gateway frozen", "gateway killed", "gateway old"] }))
+        .with_pushes(&json!({ "unknown": ["gateway frozen", "gateway killed", "gateway far"] }))
         .diagnosis();
     let titles: Vec<_> = found.findings.iter().map(|it| &it.title).collect();
     assert_eq!(
@@ -260,7 +261,7 @@ fn only_a_process_that_runs_is_blamed_for_a_missing_report() {
     assert!(
         found.findings[1]
             .remedy
-            .starts_with("Upgrade gateway old to")
+            .starts_with("Check the network path to gateway far,")
     );
 }
 

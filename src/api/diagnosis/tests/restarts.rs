@@ -38,7 +38,7 @@ impl Source for Timeline<'_> {
                 "gateways": facts.sessions(), "revision": 1,
                 "backoff": { "base_ms": 1, "max_ms": 1, "factor": 1, "jitter": 0 },
             }),
-            _ => return Box::pin(async { ReadError::check(StatusCode::NOT_FOUND, Bytes::new()) }),
+            _ => return Box::pin(async { ReadError::check(StatusCode::FORBIDDEN, Bytes::new()) }),
         };
         Box::pin(async move { Ok(body.to_string().into()) })
     }

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use switchboard_wire::bodies::{
-    BanList, EndedServer, Gateway, Gateways, LastEnd, Server, ServerList, UserBody,
+use switchboard_wire::http::{
+    EndedServer, Gateway, Gateways, LastEnd, Server, ServerList, UserBody,
 };
 
 use super::clients::{CLIENTS_REFUSED, LatestRefusal};
@@ -108,22 +108,21 @@ struct UserTopic {
 
 /// Diagnosis that lacks only its conclusion.
 #[derive(Debug)]
-pub struct UserFacts {
+pub(crate) struct UserFacts {
     diagnosis: UserDiagnosis,
     refusal: Option<LatestRefusal>,
 }
 
 impl UserFacts {
-    /// Reads all facts that the key and the release of the source allow.
+    /// Reads all facts that the key allows.
     ///
     /// # Errors
     /// If not even a last known state of the user can be read.
-    pub async fn read(source: &dyn Source, user: &str) -> Result<Self, ReadError> {
-        let name = utf8_percent_encode(user, NON_ALPHANUMERIC).to_string();
+    pub(crate) async fn read(source: &dyn Source, user: &str) -> Result<Self, ReadError> {
+        let name = utf8_percent_encode(user, NON_ALPHANUMERIC);
         let reader = Reader {
             source,
             path: format!("/v1/users/{name}"),
-            name,
         };
         let (own, cluster) = tokio::join!(reader.read(), Facts::read(source));
 
@@ -142,7 +141,7 @@ impl UserFacts {
     }
 
     /// Chooses the next step. `close_code` is that of the user's last connection.
-    pub fn diagnose(self, close_code: Option<u16>) -> UserDiagnosis {
+    pub(crate) fn diagnose(self, close_code: Option<u16>) -> UserDiagnosis {
         let mut diagnosis = self.diagnosis;
         if let Some(code) = close_code {
             diagnosis.record.note_close_code(code);
@@ -157,8 +156,6 @@ impl UserFacts {
 /// Reader of the facts about one user.
 struct Reader<'a> {
     source: &'a dyn Source,
-    /// Id of the user, encoded for a URL.
-    name: String,
     path: String,
 }
 
@@ -208,12 +205,7 @@ impl Reader<'_> {
     }
 
     async fn read_offline(&self, diagnosis: &mut UserDiagnosis) {
-        let record = self.record().await;
-        let is_of_earlier_release = record.as_ref().is_ok_and(|record| !record.is_complete);
-        diagnosis.add_record(record);
-        if is_of_earlier_release {
-            self.read_ban(diagnosis).await;
-        }
+        diagnosis.add_record(self.record().await);
 
         let epoch = diagnosis.record.last_end.as_ref().map(|end| end.epoch);
         let filter = epoch.map_or_else(String::new, |epoch| format!("&epoch={epoch}"));
@@ -226,21 +218,6 @@ impl Reader<'_> {
     async fn record(&self) -> Result<UserRecord, ReadError> {
         let body = read_bytes(self.source, &format!("{}/history{CACHED}", self.path)).await?;
         UserRecord::of_history(&body).map_err(ReadError::unanswered)
-    }
-
-    /// A directory node of an earlier release has the ban only in its list.
-    async fn read_ban(&self, diagnosis: &mut UserDiagnosis) {
-        let path = format!("/v1/bans{CACHED}&user={}", self.name);
-        let bans = read::<BanList>(self.source, &path).await;
-        let is_of_user =
-            |user: &str| utf8_percent_encode(user, NON_ALPHANUMERIC).to_string() == self.name;
-
-        let mut bans = bans.into_iter().flat_map(|list| list.bans);
-        diagnosis.record.ban = bans.find(|ban| is_of_user(&ban.user));
-        if diagnosis.record.ban.is_none() {
-            let why = "ban and logout: an earlier release has answered; see `switchboard bans`";
-            diagnosis.unknown.push(why.to_owned());
-        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Next step for an operator whose user gets no pushes.
 
-use switchboard_wire::bodies::{Server, ServerEndCause, ServerState};
+use switchboard_wire::http::{Server, ServerEndCause, ServerState};
 
 use super::{GatewayOnPath, GatewayState, UserDiagnosis, is_lockout};
 use crate::diagnosis::clients::{CLIENTS_REFUSED, LatestRefusal};

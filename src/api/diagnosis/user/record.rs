@@ -2,12 +2,8 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use switchboard_wire::bodies::{BannedBody, HistoryBody, LastEnd, LogoutAnswer};
 use switchboard_wire::close::CloseCode;
-
-/// Advice for an end of which an earlier release has only the event.
-const UNKNOWN_CAUSE: &str = "The client has not returned since. Read its log, and that of its \
-    gateway or server.";
+use switchboard_wire::http::{BannedBody, HistoryBody, LastEnd, LogoutAnswer};
 
 /// Code of a socket that ended without a close frame.
 const BROKEN: u16 = 1006;
@@ -39,21 +35,6 @@ pub struct UserRecord {
     pub ban: Option<BannedBody>,
     /// Current revocation of the user's tokens.
     pub logout: Option<LogoutAnswer>,
-    /// Whether the record would show a ban or a logout. That of an earlier release does not.
-    #[serde(skip)]
-    pub(super) is_complete: bool,
-}
-
-/// Event that ends a connection.
-#[derive(Deserialize)]
-struct Closed {
-    #[serde(rename = "type")]
-    kind: String,
-    connection: String,
-    gateway: String,
-    epoch: u64,
-    at: String,
-    reason: String,
 }
 
 impl UserRecord {
@@ -62,19 +43,12 @@ impl UserRecord {
     /// # Errors
     /// If the body is another one.
     pub fn of_history(body: &[u8]) -> Result<Self, serde_json::Error> {
-        let report: HistoryBody = serde_json::from_slice(body)?;
-        let is_complete = report.causes.is_some();
-        let causes = report.causes.unwrap_or_default();
-
-        let events = report.events.iter().rev();
-        let mut ends = events.filter_map(|event| serde_json::from_str::<Closed>(event.get()).ok());
-        let last_event = ends.find(|event| event.kind == "connection.closed");
+        let HistoryBody { causes, .. } = serde_json::from_slice(body)?;
         Ok(Self {
-            last_end: causes.last_end.or(last_event.map(LastEnd::from)),
+            last_end: causes.last_end,
             last_close: None,
             ban: causes.ban,
             logout: causes.logout,
-            is_complete,
         })
     }
 
@@ -116,19 +90,5 @@ fn explain(code: u16) -> (&'static str, String) {
                 "The client closed its socket itself, with code {code}. It has to connect again."
             ),
         ),
-    }
-}
-
-impl From<Closed> for LastEnd {
-    fn from(event: Closed) -> Self {
-        Self {
-            connection: event.connection,
-            gateway: event.gateway,
-            epoch: event.epoch,
-            at: event.at,
-            cause: event.reason.clone(),
-            reason: event.reason,
-            advice: UNKNOWN_CAUSE.to_owned(),
-        }
     }
 }

@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, Method};
 use switchboard_runtime::net::http::ListenerInfo;
-use switchboard_wire::bodies::ErrorCode;
+use switchboard_wire::http::ErrorCode;
 
 use crate::{ApiLimits, Error, KeyPolicy, Origin};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Role};
 use switchboard_push::view::{FreshnessError, LINEARIZE_MAX, LocatedConnection, View};
-use switchboard_wire::bodies::{Applied, ErrorCode};
+use switchboard_wire::http::{Applied, ErrorCode};
 use switchboard_wire::peer::Who;
 
 use crate::extract::caller::Caller;

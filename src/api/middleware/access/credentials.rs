@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use switchboard_directory::{ApiKey, KeyHash};
-use switchboard_wire::bodies::ErrorCode;
+use switchboard_wire::http::ErrorCode;
 
 use crate::extract::validity::check_expiry;
 use crate::{Backend, Error};
@@ -70,7 +70,8 @@ pub(crate) fn find(
     let key = match backend.key(&hash) {
         Ok(known) => known.ok_or_else(unknown)?,
         Err(why) => {
-            let stored = serves_recovery.then(|| backend.stored_key(&hash)).flatten();
+            let node = backend.role().node().filter(|_| serves_recovery);
+            let stored = node.and_then(|node| node.stored_key(&hash));
             stored.ok_or_else(|| Error::new(ErrorCode::Unavailable, why))?
         }
     };

@@ -184,8 +184,13 @@ fn the_page_lists_all_errors() {
                 .extend(code(row[1]).map(|code| (status.parse::<u16>().unwrap(), code.to_owned())));
         }
     }
-    // The first is the result of one operation of a batch, and the second of a wrong method.
-    for (status, code) in [(409, "connection_limit"), (405, "method_not_allowed")] {
+    // The first is the result of one operation of a batch, the second of a wrong method, and the
+    // third of a request on a session stream.
+    for (status, code) in [
+        (409, "connection_limit"),
+        (405, "method_not_allowed"),
+        (410, "gone"),
+    ] {
         assert!(listed.remove(&(status, code.to_owned())), "{code}");
     }
     assert_eq!(described, listed);
@@ -236,12 +241,7 @@ const FIELDS: &[Fields] = &[
     all(HTTP_API, "Pushes", "Field", &["PushBody"]),
     all(APPS, "Fields", "Field", &["AppBody"]),
     some(SESSIONS, "register", "Field", &["OpBody"]),
-    all(
-        SESSIONS,
-        "Open a session",
-        "Request field",
-        &["OpenSessionBody"],
-    ),
+    some(SESSIONS, "Open a session", "Request field", &["SyncBody"]),
 ];
 
 #[test]

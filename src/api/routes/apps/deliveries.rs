@@ -10,7 +10,7 @@ use switchboard_directory::Role;
 use switchboard_directory::{AppWebhook, DeadLetter, Directory};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::http::without_password;
-use switchboard_wire::bodies::WebhookFailing;
+use switchboard_wire::http::WebhookFailing;
 
 use crate::extract::read::ReadResult;
 use crate::extract::request::{Query, Segment};

@@ -11,7 +11,7 @@ use switchboard_directory::{App, AppSettings, AppWebhook, Secret};
 use switchboard_runtime::net::http::without_password;
 use switchboard_runtime::secrets::is_sealed;
 use switchboard_runtime::{clock, random};
-use switchboard_wire::bodies::{AppBody, AppDetails, AppWebhookBody, RotateBody};
+use switchboard_wire::http::{AppBody, AppDetails, AppWebhookBody, RotateBody};
 
 use crate::Error;
 use crate::extract::request::{self, not_within};

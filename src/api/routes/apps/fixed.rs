@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 use switchboard_directory::App;
-use switchboard_wire::bodies::AppBody;
+use switchboard_wire::http::AppBody;
 
 use super::fields;
 use crate::Error;

@@ -11,10 +11,10 @@ use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use switchboard_directory::Role;
-use switchboard_directory::{App, Apps, FORMAT_6, Revision};
+use switchboard_directory::{App, Apps, Revision};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::{AppBody, AppDetails, AppList, Applied, ErrorCode, RotateBody};
+use switchboard_wire::http::{AppBody, AppDetails, AppList, Applied, ErrorCode, RotateBody};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
@@ -40,9 +40,7 @@ pub(crate) const ROUTES: &[Route] = &[
             .named("listApps", "List apps")
     },
     Route {
-        rule: Rule::of_cluster(Role::Admin)
-            .audited("app.create")
-            .writing(FORMAT_6),
+        rule: Rule::of_cluster(Role::Admin).audited("app.create"),
         description: "The response has the secret of the app, which no later response shows.",
         body: Some(Content::of::<AppBody>(r#"{"id":"4711","client_events":true}"#).optional()),
         answers: &[Success::json::<AppDetails>(201, "The new app.")],

@@ -4,7 +4,7 @@ use serde_json::value::RawValue;
 use switchboard_directory::Stream;
 use switchboard_push::storage::message::StoredMessage;
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::{MessagePage, RawValueEq, StoredMessageBody};
+use switchboard_wire::http::{MessagePage, RawValueEq, StoredMessageBody};
 use switchboard_wire::peer::Payload;
 use switchboard_wire::stored::{Entry, Page, Position, Read, ReadFrom};
 
@@ -83,12 +83,12 @@ impl Start {
 
         let messages: Vec<_> = page.entries.iter().filter_map(body_of).collect();
         let recovered = is_chain && messages.len() == page.entries.len();
-        MessagePage {
-            messages,
-            position: position.to_string(),
-            more: position != page.head,
-            recovered,
-        }
+        let mut answer = MessagePage::default();
+        answer.messages = messages;
+        answer.position = position.to_string();
+        answer.more = position != page.head;
+        answer.recovered = recovered;
+        answer
     }
 }
 
@@ -105,21 +105,21 @@ fn body_of(entry: &Entry) -> Option<StoredMessageBody> {
     let text = |bytes: &[u8]| str::from_utf8(bytes).ok().map(str::to_owned);
     let (data, data_b64) = match &data {
         Payload::Json(json) => (
-            Some(RawValueEq(RawValue::from_string(text(json)?).ok()?)),
+            Some(RawValueEq::from(RawValue::from_string(text(json)?).ok()?)),
             None,
         ),
         binary => (None, Some(binary.text().into_owned())),
     };
 
-    Some(StoredMessageBody {
-        id: id.to_string(),
-        position: entry.link.position.to_string(),
-        at: clock::rfc3339(entry.at_ms),
-        event: event.as_deref().map(str::to_owned),
-        data,
-        data_b64,
-        devices: devices.iter().map(ToString::to_string).collect(),
-    })
+    let mut body = StoredMessageBody::default();
+    body.id = id.to_string();
+    body.position = entry.link.position.to_string();
+    body.at = clock::rfc3339(entry.at_ms);
+    body.event = event.as_deref().map(str::to_owned);
+    body.data = data;
+    body.data_b64 = data_b64;
+    body.devices = devices.iter().map(ToString::to_string).collect();
+    Some(body)
 }
 
 #[cfg(test)]
@@ -236,6 +236,7 @@ mod tests {
                 position,
                 more,
                 recovered,
+                ..
             } = Start::Since(at(4)).answer(&page);
             assert_eq!(
                 (messages.len(), position, more, recovered),

@@ -5,8 +5,8 @@ use axum::response::Response;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use switchboard_push::{PushRefused, PushReport, PushRequest, PushResult, StoredPush};
-use switchboard_wire::bodies::PushOutcome;
 use switchboard_wire::delivery::Receipt;
+use switchboard_wire::http::PushOutcome;
 use switchboard_wire::peer::{Ack, ReplyError, TargetStatus};
 
 use crate::Error;
@@ -298,12 +298,7 @@ impl Outcome {
 
 pub(crate) fn outcome_label(pushed: &PushResult) -> &'static str {
     match pushed {
-        Ok(pushed) => match Outcome::of(pushed).overall {
-            PushOutcome::Delivered => "delivered",
-            PushOutcome::Partial => "partial",
-            PushOutcome::Failed => "failed",
-            PushOutcome::Accepted => "accepted",
-        },
+        Ok(pushed) => Outcome::of(pushed).overall.as_str(),
         Err(refused) => refused.word(),
     }
 }

@@ -6,7 +6,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use switchboard_directory::Role;
 use switchboard_push::{PushRequest, Target};
-use switchboard_wire::bodies::PushBatchAnswer;
+use switchboard_wire::http::PushBatchAnswer;
 
 use super::answers::{self, CompletedPush, is_stale};
 use super::body::{PushAddress, PushBatch, PushBody, PushId, PushItem, key_of};
@@ -171,7 +171,6 @@ fn items_of<'a>(batch: PushBatch<'a>, has_key: bool, api: &Api) -> Result<BatchI
     let is_independent = batch.items.is_none() && batch.independent.is_some();
     let mut cursor = None;
     let items = match (batch.items, batch.independent) {
-        // Earlier releases ignore the second list.
         (Some(items), _) => items,
         (None, Some(_)) if has_key => {
             return Err(Error::bad_request(
@@ -231,7 +230,6 @@ fn address_of(
 ) -> Result<PushAddress, Error> {
     let key = item.idempotency_key.as_deref().map(str::as_bytes);
     let target = match (&item.user, &item.connection, &item.topic) {
-        // Earlier releases ignore the field beside another receiver.
         (None, None, None) if let Some(names) = &item.sessions_of => {
             let fallback = item.fallback.as_deref();
             let own = processes(&caller.tenant, names, fallback, Vec::new(), None, key)?;

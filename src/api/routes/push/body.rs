@@ -17,8 +17,9 @@ use smallvec::SmallVec;
 use switchboard_directory::scope;
 use switchboard_push::{PushRequest, Storage, Target};
 use switchboard_runtime::{clock, random};
+use switchboard_wire::delivery::KEYED_PREFIX;
 use switchboard_wire::delivery::{Message, MessageId, Payload};
-use switchboard_wire::peer::{Ack, KEYED_PREFIX};
+use switchboard_wire::peer::Ack;
 
 use crate::extract::request;
 use crate::extract::tenant::Tenant;

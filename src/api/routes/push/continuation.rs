@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use switchboard_push::{PushRequest, Target};
-use switchboard_wire::bodies::{Applied, ErrorCode};
+use switchboard_wire::http::{Applied, ErrorCode};
 use switchboard_wire::open_batch::{BatchProgress, Continuation, ProcessPush};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 

@@ -22,7 +22,7 @@ use crate::pusher::cache;
 use crate::{Api, Error};
 
 /// Pushes that go on while their answer is read.
-struct OpenBatch {
+struct StreamedBatch {
     /// `None` when all pushes have their lines.
     pushes: Option<BoxFuture<'static, ()>>,
     unwritten: Arc<Lock<Vec<u8>>>,
@@ -52,7 +52,7 @@ pub(super) async fn send(
     sequence.add_all(indexes.into_iter().zip(requests));
 
     let unwritten = Arc::new(Lock::new(lines));
-    let batch = OpenBatch {
+    let batch = StreamedBatch {
         pushes: Some(carry_out(api, sequence, Arc::clone(&unwritten)).boxed()),
         unwritten,
         _share: share,
@@ -90,7 +90,7 @@ async fn carry_out(api: Api, sequence: Sequence, unwritten: Arc<Lock<Vec<u8>>>) 
         .pushes("batch", began.elapsed(), outcomes.lock().drain(..));
 }
 
-impl OpenBatch {
+impl StreamedBatch {
     /// Waits for the first lines, so that they share a packet with the head. Often they are all.
     async fn into_body(mut self) -> Body {
         let first = std::future::poll_fn(|context| self.poll_lines(context)).await;

@@ -11,7 +11,7 @@ use switchboard_directory::limits::OP_TOPICS_MAX;
 use switchboard_directory::{Epoch, Role};
 use switchboard_push::view::{LINEARIZE_MAX, View};
 use switchboard_push::{Processes, PushRequest, Target};
-use switchboard_wire::bodies::{Applied, ErrorCode};
+use switchboard_wire::http::{Applied, ErrorCode};
 
 use super::answers::CompletedPush;
 use super::body::{PushAddress, PushId, TopicsPushBody, key_of};

@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use switchboard_directory::{Role, scope};
 use switchboard_push::{NotStored, PushRefused, PushRequest, PushResult, Target};
-use switchboard_wire::bodies::{UserPushed, UsersPushAnswer};
+use switchboard_wire::http::{UserPushed, UsersPushAnswer};
 use switchboard_wire::stored::StoreError;
 
 use super::answers::{Outcome, is_stale, outcome_label, stored_fields};
@@ -75,10 +75,9 @@ async fn to_users(
 
     fresh.prepare(api.backend.view(), &mut pushes).await?;
     let answer = if users.is_empty() {
-        UsersPushAnswer {
-            revision: api.backend.view().revision(),
-            ..UsersPushAnswer::default()
-        }
+        let mut empty = UsersPushAnswer::default();
+        empty.revision = api.backend.view().revision();
+        empty
     } else {
         let results = send(&api, "users", &pushes).await;
         answer(first.message.id.to_string(), &users, &caller, &results)?
@@ -166,22 +165,20 @@ fn answer(
         results.push(result);
     }
 
-    Ok(UsersPushAnswer {
-        id,
-        outcomes,
-        results,
-        revision,
-        stale,
-    })
+    let mut answer = UsersPushAnswer::default();
+    answer.id = id;
+    answer.outcomes = outcomes;
+    answer.results = results;
+    answer.revision = revision;
+    answer.stale = stale;
+    Ok(answer)
 }
 
 /// Result for one user. `pushed` is `None` if the caller does not reach the user.
 fn user_result(user: &str, pushed: Option<&PushResult>) -> UserPushed {
-    let mut summary = UserPushed {
-        user: scope::bare(user).to_owned(),
-        outcome: pushed.map_or(FORBIDDEN, outcome_label).to_owned(),
-        ..UserPushed::default()
-    };
+    let mut summary = UserPushed::default();
+    summary.user = scope::bare(user).to_owned();
+    summary.outcome = pushed.map_or(FORBIDDEN, outcome_label).to_owned();
     match pushed {
         Some(Ok(report)) => {
             let outcome = Outcome::of(report);
@@ -202,15 +199,12 @@ fn user_result(user: &str, pushed: Option<&PushResult>) -> UserPushed {
         .iter()
         .flat_map(|report| &report.results)
         .filter_map(|result| result.reply.as_ref());
-    let reply_errors = replies
+    summary.reply_errors = replies
         .filter(|reply| !matches!(reply, Ok(text) if &**text == "null"))
         .count() as u64;
 
     let stored = report.map(stored_fields).unwrap_or_default();
-    UserPushed {
-        reply_errors,
-        position: stored.position,
-        offline: stored.offline,
-        ..summary
-    }
+    summary.position = stored.position;
+    summary.offline = stored.offline;
+    summary
 }

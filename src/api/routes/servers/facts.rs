@@ -9,7 +9,7 @@ use switchboard_directory::Epoch;
 use switchboard_push::carrier::REFUSAL_RETENTION;
 use switchboard_push::view::SessionLoad;
 use switchboard_runtime::clock::millis;
-use switchboard_wire::bodies::{RefusedStream, ServerList};
+use switchboard_wire::http::{RefusedStream, ServerList};
 use switchboard_wire::peer::{Answer, GatewayAnswer, GatewayAsk};
 use switchboard_wire::request::DirectoryRequest;
 use switchboard_wire::server_ends::ServerEnds;
@@ -68,7 +68,7 @@ impl Facts {
         for (live, report) in gateways.iter().zip(of_carriers) {
             facts.add_carrier(&live.session.gateway, report);
         }
-        let own_name = api.backend.carrier().map(|carrier| &carrier.name);
+        let own_name = api.carrier().map(|carrier| &carrier.name);
         if own_name.is_none_or(|name| !facts.carriers.contains_key(name)) {
             let own = api.stream_refusals.list(&api.audit.name);
             facts.refused.extend(own);

@@ -4,8 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use switchboard_wire::bodies::FindingLevel::{Bad, Warn};
-use switchboard_wire::bodies::{
+use switchboard_wire::http::FindingLevel::{Bad, Warn};
+use switchboard_wire::http::{
     EndedServer, FindingLevel, Server, ServerEndCause, ServerFinding, ServerState,
     StreamRefusalCause,
 };
@@ -359,9 +359,7 @@ fn unknown(groups: &[Group<'_>]) -> Option<ServerFinding> {
             carriers(&servers),
             connections(&servers),
         ),
-        remedy: "Check that the carrier runs and that its peer address can be reached. Upgrade it \
-                 if it runs an earlier release."
-            .to_owned(),
+        remedy: "Check that the carrier runs and that its peer address can be reached.".to_owned(),
         ..finding("unknown", Warn, None)
     })
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use switchboard_directory::Epoch;
 use switchboard_push::view::SessionLoad;
-use switchboard_wire::bodies::{
+use switchboard_wire::http::{
     EndedServer, RefusedStream, Server, ServerApplication, ServerEndCause, ServerEndCounts,
     ServerState,
 };
@@ -215,7 +215,7 @@ fn ended_server<'f>(
         .or_else(|| refused_origin(facts, end))
         .unwrap_or_default();
 
-    // The request of the carrier may have reached no leader, or one of an earlier release.
+    // The request of the carrier may have reached no leader.
     let stream_end = stream.and_then(|stream| Some(stream.close?.end));
     let cause = match stream_end {
         Some(StreamEnd::KeyRevoked) => ServerEndCause::KeyRevoked,

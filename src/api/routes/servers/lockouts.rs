@@ -5,7 +5,7 @@
 
 use switchboard_push::carrier::REFUSAL_PAUSE_MAX;
 use switchboard_runtime::clock::millis;
-use switchboard_wire::bodies::{RefusedStream, StreamRefusalCause};
+use switchboard_wire::http::{RefusedStream, StreamRefusalCause};
 use switchboard_wire::stream_report::StreamReport;
 
 use super::facts::Facts;

@@ -26,7 +26,7 @@ use axum::response::Response;
 use serde_json::json;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Epoch, Role};
-use switchboard_wire::bodies::ServerList;
+use switchboard_wire::http::ServerList;
 
 use self::facts::Facts;
 use super::gateways::wants_all_apps;

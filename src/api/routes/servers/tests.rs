@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use switchboard_directory::{Attachment, AttachmentId, GatewayAddresses, Session};
 use switchboard_push::view::SessionLoad;
-use switchboard_wire::bodies::ServerEndCause::{self, Closed, Crashed, CutOff, KeyRevoked};
-use switchboard_wire::bodies::{RefusedStream, ServerState, StreamRefusalCause};
+use switchboard_wire::http::ServerEndCause::{self, Closed, Crashed, CutOff, KeyRevoked};
+use switchboard_wire::http::{RefusedStream, ServerState, StreamRefusalCause};
 use switchboard_wire::server_ends::ServerEnd;
 use switchboard_wire::stream_report::{StreamClose, StreamEnd, StreamOrigin, StreamReport};
 

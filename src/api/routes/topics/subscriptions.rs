@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Session};
 use switchboard_push::view::{LINEARIZE_MAX, LocatedConnection, SessionLoad};
-use switchboard_wire::bodies::{Applied, ErrorCode, SubscribeAnswer, SubscribeRefused};
+use switchboard_wire::http::{Applied, ErrorCode, SubscribeAnswer, SubscribeRefused};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Subscribed, Who};
 
 use crate::{Api, Error};

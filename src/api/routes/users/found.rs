@@ -1,5 +1,5 @@
 //! Lookup of users, and its JSON. The answer borrows all texts, and has the form of
-//! [`UserBody`](switchboard_wire::bodies::UserBody).
+//! [`UserBody`](switchboard_wire::http::UserBody).
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -64,7 +64,8 @@ pub(super) async fn find<'a>(
     let offline = if fresh.is_cached() {
         None
     } else {
-        backend.offline_at_next_read(users)
+        let gateway = backend.role().gateway();
+        gateway.and_then(|gateway| gateway.offline_at_next_read(users))
     };
 
     let look = async {

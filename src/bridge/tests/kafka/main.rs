@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use axum::http::HeaderMap;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -24,7 +23,7 @@ use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use serde_json::{Value, json};
 use switchboard_api::telemetry;
-use switchboard_bridge::api::{ApiTarget, WatchFilter};
+use switchboard_bridge::api::WatchFilter;
 use switchboard_bridge::changes::ChangesRequest;
 use switchboard_bridge::error::BrokerError;
 use switchboard_bridge::health::Health;
@@ -248,11 +247,8 @@ impl World {
             },
             from: None,
         };
-        let target = ApiTarget {
-            url: self.api.clone(),
-            headers: HeaderMap::new(),
-        };
-        let bridge = Bridge::new(vec![target], rules, changes);
+        let client = switchboard_client::Client::new(&self.api).unwrap();
+        let bridge = Bridge::new(client, rules, changes);
         let stop = CancellationToken::new();
         let health = bridge.health().clone();
         let running = tokio::spawn(bridge.run(Broker::Kafka(settings), stop.clone()));

@@ -118,14 +118,24 @@ impl State {
     /// Socket of a connection, if it can take a call now.
     fn callee(&mut self, connection: &str) -> Result<Serial, CallStatus> {
         let serial = self.session.find(connection).ok_or(CallStatus::Gone)?;
-        if !self.session.socket(serial).is_some_and(|s| s.takes_calls) {
+        if !self
+            .session
+            .socket(serial)
+            .is_some_and(|s| s.usage.takes_calls)
+        {
             Err(CallStatus::Unsupported)
         } else if self.is_fenced(serial) {
             Err(CallStatus::Fenced)
         } else if self.calls.len() >= CALLS_MAX || self.calls_of(serial).count() >= PER_SOCKET_MAX {
             Err(CallStatus::Busy)
         } else if !self.has_room(serial) {
-            Err(CallStatus::Gone)
+            // A full mailbox has closed a socket, while a name stays.
+            let is_name = self.session.is_name(serial);
+            Err(if is_name {
+                CallStatus::Busy
+            } else {
+                CallStatus::Gone
+            })
         } else {
             Ok(serial)
         }

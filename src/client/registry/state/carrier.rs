@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 use switchboard_wire::http::EndSessionBody;
 use switchboard_wire::session_stream::{
-    Attach, CarrierFrame, CarrierFrameType, Hello, ProcessFrame, Renewal,
+    Attach, CarrierFrame, CarrierFrameType, Failure, Hello, ProcessFrame, Renewal,
 };
 use tokio::sync::oneshot;
 use tokio_tungstenite::tungstenite::Message;
@@ -18,7 +18,6 @@ use super::probe::Step;
 use super::session::RETRY_AFTER;
 use super::stream::Stream;
 use super::{FrameId, Moment, State, StreamId};
-use crate::random;
 use crate::registry::Closed;
 use crate::registry::failure::AttemptFailure;
 use crate::registry::message::FrameExtras;
@@ -28,6 +27,9 @@ const SESSION_OVER: [u16; 2] = [4401, 4410];
 
 /// Close codes that another carrier does not mend.
 const LOGGED_CLOSE_CODES: [u16; 3] = [1008, 1009, 4401];
+
+/// Codes with which a gateway refuses the key of a process.
+const KEY_REFUSALS: [&str; 2] = ["unauthorized", "forbidden"];
 
 /// Description of the process in each `attach`.
 #[derive(Debug)]
@@ -56,14 +58,19 @@ pub(super) enum SyncState {
     },
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RequestKind {
+    Attach,
+    End,
+}
+
 /// Open `attach` or `end`.
 #[derive(Debug)]
 pub(super) struct Request {
     stream: StreamId,
     id: u64,
     sent_at: Moment,
-    /// Nonce of an `attach`.
-    nonce: Option<String>,
+    kind: RequestKind,
     caller: oneshot::Sender<Result<(), AttemptFailure>>,
 }
 
@@ -82,8 +89,6 @@ pub(crate) struct Attachments {
     is_stopped: bool,
     number: u64,
     request: Option<Request>,
-    /// Nonce of a session that replaces one with members.
-    next_nonce: Option<String>,
 }
 
 impl State {
@@ -107,34 +112,19 @@ impl State {
         hello: Hello,
         socket: SocketAddr,
         open: oneshot::Sender<()>,
-    ) -> Result<(StreamId, Response), AttemptFailure> {
-        // The members of a session could never leave through a carrier of version 1.
-        let is_new = !hello.is_first_version();
-        let starts_over = !is_new && self.session.members.has_sent;
-        if starts_over && self.session.may_live(self.now) {
-            let why = "the gateway is too old for member rules";
-            return Err(AttemptFailure::transient(why));
-        }
-
-        let attachments = &mut self.attachments;
-        attachments.number += 1;
-        let nonce = if starts_over {
-            attachments.next_nonce.get_or_insert_with(random::token)
-        } else {
-            &self.identity.nonce
-        };
-        let reattach = self.identity.reattach.filter(|_| is_new);
+    ) -> (StreamId, Response) {
+        self.attachments.number += 1;
         let body = Attach {
             gateway: self.identity.name.clone(),
-            nonce: nonce.clone(),
-            attachment: attachments.number,
-            session: self.session.id.clone().filter(|_| !starts_over),
+            nonce: self.identity.nonce.clone(),
+            attachment: self.attachments.number,
+            session: self.session.id.clone(),
             url: self.identity.url.clone(),
             lease_ms: millis(self.identity.lease),
             arrays: true,
-            kinds: is_new,
-            socket: is_new.then(|| socket.to_string()),
-            reattach_ms: reattach.map(millis),
+            kinds: true,
+            socket: Some(socket.to_string()),
+            reattach_ms: self.identity.reattach.map(millis),
         };
 
         let id = self.link.next_id();
@@ -142,10 +132,9 @@ impl State {
         stream.send(&ProcessFrame::Attach { id, body }, None);
         self.link.streams.insert(id, stream);
 
-        let nonce = Some(nonce.clone());
         #[cfg(feature = "simulation")]
         self.observe(id, || Step::Attach);
-        Ok((id, self.expect_response(id, id, nonce)))
+        (id, self.expect_response(id, id, RequestKind::Attach))
     }
 
     /// Closes the stream of an `attach` that has failed. A response may have come just in time.
@@ -158,9 +147,19 @@ impl State {
     /// Notes a round in which no address has attached the session.
     pub(crate) fn fail_round(&mut self, kind: &str, why: String) {
         self.log.fault(kind, &why);
-        self.health.cause = Some(why);
-        if self.link.current.is_none() {
-            self.health.lose();
+        self.health.cause = Some(why.clone());
+        if self.link.current.is_some() {
+            return;
+        }
+
+        self.health.lose();
+        // Sockets wait for a better key, but the caller of a claim can act on the error.
+        if KEY_REFUSALS.contains(&kind) {
+            self.session.refuse_claims(&Failure {
+                code: kind.to_owned(),
+                message: why,
+                ..Failure::default()
+            });
         }
     }
 
@@ -172,18 +171,22 @@ impl State {
         self.attachments.is_stopped = true;
 
         let id = self.link.next_id();
-        let body = EndSessionBody { fenced: true };
+        let body = EndSessionBody {
+            nonce: None,
+            fenced: true,
+        };
         let stream = self.link.current_mut()?;
         stream.send(&ProcessFrame::End { id, body }, None);
 
         let stream = self.link.current.take()?;
-        Some(self.expect_response(stream, id, None))
+        Some(self.expect_response(stream, id, RequestKind::End))
     }
 
-    /// Session whose lease may still run.
-    pub(crate) fn live_session(&self) -> Option<String> {
+    /// Session whose lease may still run, with the nonce of its process.
+    pub(crate) fn live_session(&self) -> Option<(String, String)> {
         let may_live = self.session.may_live(self.now);
-        self.session.id.clone().filter(|_| may_live)
+        let id = self.session.id.clone().filter(|_| may_live)?;
+        Some((id, self.identity.nonce.clone()))
     }
 
     /// Takes the messages for the socket of a stream.
@@ -331,13 +334,13 @@ impl State {
         }
     }
 
-    fn expect_response(&mut self, stream: StreamId, id: u64, nonce: Option<String>) -> Response {
+    fn expect_response(&mut self, stream: StreamId, id: u64, kind: RequestKind) -> Response {
         let (caller, response) = oneshot::channel();
         self.attachments.request = Some(Request {
             stream,
             id,
             sent_at: self.now,
-            nonce,
+            kind,
             caller,
         });
         response
@@ -373,16 +376,15 @@ impl State {
         };
 
         #[cfg(feature = "simulation")]
-        if request.nonce.is_some() {
+        if request.kind == RequestKind::Attach {
             self.observe(stream, || Step::Attached(status, body.to_owned()));
         }
 
         let mut outcome = Ok(());
         if status >= 300 {
             outcome = Err(AttemptFailure::of_response(status, body));
-        } else if let Some(nonce) = request.nonce {
+        } else if request.kind == RequestKind::Attach {
             self.adopt(stream, serde_json::from_str(body)?, request.sent_at);
-            self.identity.nonce = nonce;
         }
         // The caller may have given up.
         let _ = request.caller.send(outcome);
@@ -400,22 +402,13 @@ impl State {
             .filter(|_| self.link.current().is_some_and(|s| s.is_silent));
         self.link.current = Some(stream);
         self.attachments.is_sync_failing = false;
-        self.attachments.next_nonce = None;
         self.attachments.reconnects += u64::from(self.session.id.is_some());
 
-        if self.has_old_carrier() && !self.session.members.has_sent {
-            self.session.forget_member_rules();
-        }
         self.renew(answer, sent_at, false);
         self.send_sync();
         if let Some(former) = silent {
             self.abandon(former);
         }
-    }
-
-    fn has_old_carrier(&self) -> bool {
-        let stream = self.link.current();
-        stream.is_some_and(|stream| stream.hello.is_first_version())
     }
 
     fn settle_sync(&mut self, sent_at: Moment, status: u16, body: &str) -> serde_json::Result<()> {
@@ -453,9 +446,7 @@ impl State {
             self.lapse();
         }
 
-        // The former stream may have carried the first member while this one was attaching.
-        let is_too_old = self.has_old_carrier() && self.session.members.has_sent;
-        self.attachments.is_sync_failing |= is_too_old || !matches!(status, 400 | 413);
+        self.attachments.is_sync_failing |= !matches!(status, 400 | 413);
         self.attachments.sync = SyncState::Retrying(self.now + RETRY_AFTER);
     }
 
@@ -465,7 +456,7 @@ impl State {
             self.health.renew();
         }
         if self.session.is_draining && self.closes_at_drain {
-            self.session.evict_all(&Closed::restart());
+            self.session.evict_all(&Closed::drained());
         }
     }
 

@@ -76,8 +76,8 @@ type Receiver = (Option<Serial>, Option<Arc<str>>);
 
 impl State {
     /// Starts a delivery. Its result follows at once, or when the sockets have taken it.
-    pub(super) fn deliver(&mut self, frame: FrameId, body: Delivery<'_>, extras: FrameExtras) {
-        let (kind, mut body) = body.with_kind();
+    pub(super) fn deliver(&mut self, frame: FrameId, mut body: Delivery<'_>, extras: FrameExtras) {
+        let kind = body.kind.unwrap_or(DeliveryKind::Other);
         match kind {
             DeliveryKind::Call => {
                 let content = Content::take_from(&mut body, extras);
@@ -149,17 +149,23 @@ impl State {
         mailbox.expect("an open socket has a mailbox").push(event);
     }
 
-    /// Whether a mailbox takes a further event. A socket whose mailbox is full is closed.
+    /// Whether a mailbox takes a further event. A socket whose mailbox is full is closed. A name
+    /// stays, because its next owner would get the same load.
     pub(super) fn has_room(&mut self, serial: Serial) -> bool {
         if !self.mailboxes.get(&serial).is_some_and(|m| m.is_full()) {
             return true;
         }
 
+        let is_name = self.session.is_name(serial);
         let line = match self.session.socket(serial) {
+            Some(name) if is_name => format!("messages to {} fail: it reads too slowly", name.user),
             Some(socket) => format!("a socket of {} is closed: it reads too slowly", socket.user),
             None => "messages to this process fail: it reads them too slowly".to_owned(),
         };
         self.log.refusal("slow", line, self.now);
+        if is_name {
+            return false;
+        }
 
         let slow = CloseCode::SlowConsumer;
         let closed = Closed::new(slow.code(), slow.reason());
@@ -253,7 +259,12 @@ impl State {
     /// Reason why a socket can't get a message now.
     fn obstacle(&mut self, serial: Serial) -> Option<TargetStatus> {
         if !self.has_room(serial) {
-            Some(TargetStatus::Slow)
+            let is_name = self.session.is_name(serial);
+            Some(if is_name {
+                TargetStatus::Refused
+            } else {
+                TargetStatus::Slow
+            })
         } else if self.is_fenced(serial) {
             self.session.skip(serial);
             Some(TargetStatus::Fenced)
@@ -262,7 +273,7 @@ impl State {
         }
     }
 
-    pub(super) fn is_fenced(&self, serial: Serial) -> bool {
+    pub(crate) fn is_fenced(&self, serial: Serial) -> bool {
         serial != PROCESS && !self.session.serves(serial, self.now)
     }
 

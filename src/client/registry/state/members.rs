@@ -31,8 +31,6 @@ struct Member {
 #[derive(Debug, Default)]
 pub(super) struct Members {
     pub(super) rules: Rules,
-    /// Whether a batch has had an operation that a carrier of version 1 refuses.
-    pub(super) has_sent: bool,
     /// Serial from which sockets are still to be compared with changed rules.
     pub(super) scan_from: Option<Serial>,
     members: HashMap<MemberKey, Member>,
@@ -131,7 +129,6 @@ impl Members {
             }
         }
 
-        self.has_sent |= !operations.is_empty();
         operations
     }
 

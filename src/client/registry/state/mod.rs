@@ -10,6 +10,7 @@ mod log;
 mod losses;
 mod mailbox;
 mod members;
+mod names;
 mod open_frames;
 #[cfg(feature = "simulation")]
 pub mod probe;
@@ -23,7 +24,7 @@ mod sockets;
 mod stream;
 mod topics;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
 use switchboard_wire::session_stream::CallStatus;
@@ -31,6 +32,7 @@ use switchboard_wire::session_stream::CallStatus;
 pub(super) use carrier::Identity;
 pub(super) use deliveries::Write;
 pub(super) use mailbox::Queued;
+pub(super) use names::Grant;
 pub(super) use pushes::{EncodedPush, PushResponse, PushResult};
 pub(super) use receipt::Receipt;
 pub(super) use topics::Ticket;
@@ -73,6 +75,8 @@ pub(super) struct Signals {
     pub(super) needs_carrier: bool,
     pub(super) stream: Option<StreamId>,
     pub(super) has_untold_losses: bool,
+    /// Whether the application still has a name that is lost.
+    pub(super) has_finishing_names: bool,
     pub(super) is_closed: bool,
     /// Whether the registry is closed, and all its pushes have their results.
     pub(super) is_flushed: bool,
@@ -101,6 +105,8 @@ pub(super) struct State {
     /// Sockets with a task that waits for a response of the cluster.
     waiting: BTreeSet<Serial>,
     has_warned_of_pattern: bool,
+    /// Times at which lost names are given up, the earliest first.
+    finishing_deadlines: VecDeque<(Moment, Serial)>,
 
     open: OpenFrames,
     /// Indexes of `open`: calls by socket, watches by topic, and requests to subscribe.
@@ -136,6 +142,7 @@ impl State {
             mailboxes: HashMap::new(),
             waiting: BTreeSet::new(),
             has_warned_of_pattern: false,
+            finishing_deadlines: VecDeque::new(),
             open: OpenFrames::default(),
             calls: BTreeSet::new(),
             watchers: HashMap::new(),
@@ -158,8 +165,8 @@ impl State {
     pub(super) fn close(&mut self) {
         self.is_closed = true;
         self.health.state = ConnectionState::Closed;
-        self.session.close(&Closed::restart());
-        self.close_mailbox(PROCESS, Closed::restart());
+        self.session.close(&Closed::stopped());
+        self.close_mailbox(PROCESS, Closed::stopped());
         self.mailboxes.remove(&PROCESS);
     }
 
@@ -189,6 +196,7 @@ impl State {
             self.open.first().map(|(deadline, _)| deadline),
             self.pushes.sweep_at,
             self.losses.deadline(),
+            self.finishing_deadlines.front().map(|(at, _)| *at),
         ];
         let acks = self.link.streams.values().map(stream::Stream::deadline);
         deadlines.into_iter().chain(acks).flatten().min()
@@ -204,6 +212,7 @@ impl State {
         }
         self.tick_sync();
         self.session.tick(now);
+        self.give_up_overdue_names();
 
         while let Some((deadline, frame)) = self.open.first()
             && deadline <= now
@@ -227,6 +236,7 @@ impl State {
             needs_carrier: self.needs_carrier(),
             stream: self.link.current,
             has_untold_losses: self.losses.are_untold(),
+            has_finishing_names: self.session.has_finishing_names(),
             is_closed: self.is_closed,
             is_flushed: self.is_closed && self.pushes.unsettled == 0,
             is_deserted: self.is_closed && self.mailboxes.is_empty(),
@@ -273,7 +283,10 @@ impl State {
     fn apply(&mut self, effect: Effect) {
         match effect {
             Effect::Missed(serial) => self.tell(serial, Queued::Missed),
-            Effect::Closed(serial, closed) => self.close_mailbox(serial, closed),
+            Effect::Closed(serial, closed) => {
+                self.close_mailbox(serial, closed);
+                self.limit_finishing(serial);
+            }
             Effect::Unsubscribed(serial, topic) => {
                 self.tell(serial, Queued::Unsubscribed(vec![topic.to_string()]));
             }

@@ -30,7 +30,8 @@ pub(super) enum Earlier {
 #[derive(Debug, Default)]
 struct Generation {
     fingerprints: HashMap<WriteKey, u64>,
-    acknowledged: HashMap<WriteKey, Receipt>,
+    /// Outcomes other than `written`.
+    receipts: HashMap<WriteKey, Receipt>,
 }
 
 #[derive(Debug, Default)]
@@ -80,11 +81,16 @@ impl RecentWrites {
         };
 
         let newer = &mut self.generations[0];
-        if matches!(receipt.status, TargetStatus::Written | TargetStatus::Acked) {
-            newer.fingerprints.insert(key, fingerprint);
-        }
-        if receipt.status == TargetStatus::Acked {
-            newer.acknowledged.insert(key, shortened(receipt));
+        match receipt.status {
+            TargetStatus::Written => {
+                newer.fingerprints.insert(key, fingerprint);
+            }
+            // A message that has timed out at its owner may have taken effect.
+            TargetStatus::Acked | TargetStatus::Timeout => {
+                newer.fingerprints.insert(key, fingerprint);
+                newer.receipts.insert(key, shortened(receipt));
+            }
+            _ => {}
         }
         repetitions
     }
@@ -92,8 +98,8 @@ impl RecentWrites {
     fn done(&self, key: WriteKey) -> Option<(u64, Earlier)> {
         self.generations.iter().find_map(|generation| {
             let fingerprint = *generation.fingerprints.get(&key)?;
-            let acknowledged = generation.acknowledged.get(&key).cloned();
-            let receipt = acknowledged.unwrap_or(TargetStatus::Written.into());
+            let receipt = generation.receipts.get(&key).cloned();
+            let receipt = receipt.unwrap_or(TargetStatus::Written.into());
             Some((fingerprint, Earlier::Done(receipt)))
         })
     }

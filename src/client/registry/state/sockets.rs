@@ -9,21 +9,24 @@ use super::log::TARGET;
 use super::mailbox::{Mailbox, Queued};
 use super::topics::Ticket;
 use super::{Serial, State};
+use crate::registry::options::Usage;
 use crate::registry::{Closed, JoinError};
 
 /// Maximum size of a topic in an app. Only the directory knows whether the key selects an app.
 const TOPIC_BYTES_MAX: usize = 200;
 
 impl State {
-    pub(crate) fn register(&mut self, user: &str, fields: SocketFields, calls: bool) -> Serial {
+    pub(crate) fn register(&mut self, user: &str, fields: SocketFields, usage: Usage) -> Serial {
         self.latest_serial += 1;
         let serial = self.latest_serial;
 
         let mut mailbox = Mailbox::default();
-        if self.is_closed || (self.session.is_draining && self.closes_at_drain) {
-            mailbox.close(Closed::restart());
+        if self.is_closed {
+            mailbox.close(Closed::stopped());
+        } else if self.session.is_draining && self.closes_at_drain {
+            mailbox.close(Closed::drained());
         } else {
-            self.session.add(serial, user, fields, calls, self.now);
+            self.session.add(serial, user, fields, usage, self.now);
         }
         self.mailboxes.insert(serial, mailbox);
         serial
@@ -32,6 +35,7 @@ impl State {
     /// Forgets a socket whose registration is dropped.
     pub(crate) fn unregister(&mut self, serial: Serial) {
         self.session.remove(serial, None);
+        self.session.give_up(serial);
         self.close_mailbox(serial, Closed::unregistered());
         self.mailboxes.remove(&serial);
         self.waiting.remove(&serial);

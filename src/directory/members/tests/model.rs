@@ -95,8 +95,7 @@ impl Model {
         }
     }
 
-    fn compare(&mut self, state: &mut Directory, (user, topic): &Member) {
-        assert_eq!(state.take_member_events(), std::mem::take(&mut self.events));
+    fn compare(&self, state: &Directory, (user, topic): &Member) {
         assert_eq!(state.membership_total(), self.sessions.len() as u64);
 
         let mut users = self.users(topic);
@@ -125,6 +124,13 @@ fn random_member(rng: &mut Rng, users: usize) -> Member {
     )
 }
 
+/// Applies a command, and returns its member events.
+fn events_of(state: &mut Directory, command: Command) -> Vec<MemberEvent> {
+    state
+        .apply(state.revision() + 1, &entry(command))
+        .member_events
+}
+
 fn run(seed: u64, users: usize) {
     let mut rng = Rng::with_seed(seed);
     let mut model = Model::default();
@@ -143,14 +149,22 @@ fn run(seed: u64, users: usize) {
         let epoch = epochs[place];
         let limit = rng.u32(..8);
 
-        match rng.u8(..100) {
+        let events = match rng.u8(..100) {
             0..35 => {
-                send(&mut state, epoch, join(topic, user));
+                let events = events_of(
+                    &mut state,
+                    Command::Batch(batch(epoch, vec![join(topic, user)])),
+                );
                 model.join(&member, epoch);
+                events
             }
             35..75 => {
-                send(&mut state, epoch, leave(topic, user));
+                let events = events_of(
+                    &mut state,
+                    Command::Batch(batch(epoch, vec![leave(topic, user)])),
+                );
                 model.leave(&member, epoch, state.revision());
+                events
             }
             75..88 => {
                 let up_to = state.revision().saturating_sub(rng.u64(..40));
@@ -161,19 +175,21 @@ fn run(seed: u64, users: usize) {
                     up_to,
                     limit,
                 };
-                change(&mut state, expire).unwrap();
                 model.expire(topic, up_to, limit);
+                events_of(&mut state, Command::Member(expire))
             }
             88..97 => {
                 let oldest = model.sessions.values().flatten().copied().min();
                 let epoch = oldest.unwrap_or(epoch);
-                change(&mut state, MemberCommand::Release { epoch, limit }).unwrap();
+                let release = MemberCommand::Release { epoch, limit };
+                let events = events_of(&mut state, Command::Member(release));
                 if !epochs.contains(&epoch) {
                     model.release(epoch, limit, state.revision());
                 }
+                events
             }
             97..99 => {
-                apply(
+                let events = events_of(
                     &mut state,
                     Command::EndSession {
                         epoch,
@@ -182,10 +198,16 @@ fn run(seed: u64, users: usize) {
                     },
                 );
                 epochs[place] = open(&mut state, &format!("gw-{step}"));
+                events
             }
-            _ => state = reread(&state),
-        }
-        model.compare(&mut state, &member);
+            _ => {
+                state = reread(&state);
+                Vec::new()
+            }
+        };
+
+        assert_eq!(events, std::mem::take(&mut model.events));
+        model.compare(&state, &member);
     }
     reread(&state);
 }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use switchboard_wire::recovery::Missed;
 
+use switchboard_wire::delivery::{Message, Payload};
+
 use super::*;
 use crate::delivery_results::PendingResults;
 use crate::protocol::native::json_frames::add_push;
@@ -50,7 +52,11 @@ impl Outbox {
 }
 
 fn tail(payload: &str) -> Arc<PushTail> {
-    Arc::new(PushTail::new("m-1", None, None, ("data", payload), false))
+    Arc::new(PushTail::of(&Message {
+        id: "m-1".into(),
+        data: Payload::Json(payload.to_owned().into()),
+        ..Message::default()
+    }))
 }
 
 fn granted_in(epoch: Epoch) -> Outbox {
@@ -347,7 +353,11 @@ fn a_drained_client_is_served_and_gets_one_goodbye() {
 }
 
 fn named(id: &str) -> Arc<PushTail> {
-    Arc::new(PushTail::new(id, None, None, ("data", "1"), false))
+    Arc::new(PushTail::of(&Message {
+        id: id.into(),
+        data: Payload::Json("1".into()),
+        ..Message::default()
+    }))
 }
 
 /// Ids that a client gets if it continues where it was; `None` if it starts over.

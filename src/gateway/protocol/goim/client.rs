@@ -357,7 +357,7 @@ impl GoimClient<'_> {
         let message = SendRequest {
             id: None,
             event,
-            data: Some(RawValueEq(data)),
+            data: Some(RawValueEq::from(data)),
             trace: None,
         };
 

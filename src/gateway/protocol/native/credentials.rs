@@ -257,7 +257,7 @@ pub(super) async fn refresh(
     };
 
     let ok = |id| ServerFrame::Ok {
-        re: Box::new(RawValueEq(id)),
+        re: Box::new(RawValueEq::from(id)),
         revision: authenticator.replica.revision(),
         data: None,
     };

@@ -9,7 +9,7 @@ use axum::response::IntoResponse;
 use switchboard_directory::{StreamKind, scope};
 use switchboard_push::view::View;
 use switchboard_runtime::net::http::taking_over;
-use switchboard_wire::bodies::ErrorCode;
+use switchboard_wire::http::ErrorCode;
 use switchboard_wire::peer::TopicDecision;
 
 use super::json_frames::ConnectRequest;

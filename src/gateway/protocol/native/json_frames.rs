@@ -2,10 +2,9 @@
 
 mod diagnosis;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::de::DeserializeOwned;
 use serde_json::json;
 use serde_json::value::RawValue;
 use switchboard_directory::{App, ConnectionId, scope};
@@ -14,7 +13,6 @@ use switchboard_wire::client::{
     ClientFrame, RawValueEq, ResumeFrom, ServerFrame, call_frame, push_frame,
 };
 use switchboard_wire::close;
-use switchboard_wire::peer::ReplyError;
 use switchboard_wire::trace::Trace;
 
 use super::recovery_request::RecoveryRequest;
@@ -59,21 +57,6 @@ pub(crate) fn announce(
     announce: GrantNotice,
     continuity: Continuity,
 ) -> String {
-    /// The released [`ServerFrame`] has no place for further fields.
-    #[derive(Serialize)]
-    struct Welcome {
-        #[serde(flatten)]
-        frame: ServerFrame,
-        missed: bool,
-        /// Limit of the client's frames.
-        frames_per_s: u32,
-        /// Time for which a page that closes with 4210 stays a member.
-        reload_ms: u64,
-        /// Limit of an answer. Present if the client gets calls.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        answer_bytes_max: Option<usize>,
-    }
-
     let GrantNotice {
         grant, revision, ..
     } = announce;
@@ -93,6 +76,7 @@ pub(crate) fn announce(
         .to_json();
     }
 
+    let limits = &peers.settings.clients;
     let frame = ServerFrame::Welcome {
         connection,
         epoch: grant.epoch,
@@ -103,21 +87,13 @@ pub(crate) fn announce(
         resume: resume::token_for(peers, handle),
         resumed: continuity.resumed,
         heartbeat_ms: handle.heartbeat_ms(),
-        timeout_ms: millis(peers.settings.clients.pong_timeout),
-    };
-
-    let answer_bytes_max = handle
-        .takes_calls()
-        .then_some(peers.settings.clients.frame_bytes_max);
-    let frames_per_s = peers.settings.clients.messages_per_second;
-    serde_json::to_string(&Welcome {
-        frame,
+        timeout_ms: millis(limits.pong_timeout),
         missed: continuity.missed,
-        frames_per_s,
+        frames_per_s: limits.messages_per_second,
         reload_ms: RELOAD_MS,
-        answer_bytes_max,
-    })
-    .expect("every frame has a JSON form")
+        answer_bytes_max: handle.takes_calls().then_some(limits.frame_bytes_max),
+    };
+    frame.to_json()
 }
 
 /// Adds the field `warning` to an encoded frame.
@@ -174,7 +150,7 @@ pub(crate) fn refusal(
     message: impl Into<String>,
     temporary: bool,
 ) -> ServerFrame {
-    let re = re.map(|id| Box::new(RawValueEq(id.to_owned())));
+    let re = re.map(|id| Box::new(RawValueEq::from(id.to_owned())));
     ServerFrame::Error {
         re,
         code: code.to_owned(),
@@ -222,7 +198,7 @@ pub(super) fn read(text: &str) -> ClientRequest {
             ClientRequest::Ack(Acknowledgement {
                 seq,
                 reply,
-                errors: errors_of(text),
+                errors: value_of(frame.errors),
             })
         }
         ("ack", None) => {
@@ -243,15 +219,15 @@ pub(super) fn read(text: &str) -> ClientRequest {
             )
         }
         (kind @ ("subscribe" | "unsubscribe"), _) => ClientRequest::Topics(SubscriptionRequest {
-            id: frame.id.map(|id| RawValueEq(id.to_owned())),
+            recovery: Box::new(RecoveryRequest::of_frame(&frame)),
+            id: frame.id.map(|id| RawValueEq::from(id.to_owned())),
             begins: kind == "subscribe",
             topics: frame.topics.unwrap_or_default(),
             presence: frame.presence,
             token: frame.token,
-            recovery: Box::new(RecoveryRequest::of_frame(text)),
         }),
         (kind @ ("follow" | "unfollow"), _) => ClientRequest::Follow(FollowRequest {
-            id: frame.id.map(|id| RawValueEq(id.to_owned())),
+            id: frame.id.map(|id| RawValueEq::from(id.to_owned())),
             users: frame.users.unwrap_or_default(),
             begins: kind == "follow",
         }),
@@ -265,12 +241,12 @@ pub(super) fn read(text: &str) -> ClientRequest {
             .transpose()
         {
             Ok(event) => {
-                let owned = |part: &RawValue| RawValueEq(part.to_owned());
+                let owned = |part: &RawValue| RawValueEq::from(part.to_owned());
                 ClientRequest::Send(Box::new(SendRequest {
                     id: frame.id.map(owned),
                     event,
                     data: frame.data.map(owned),
-                    trace: trace_of(text).map(Box::new),
+                    trace: trace_of(&frame).map(Box::new),
                 }))
             }
             Err(_) => refuse(
@@ -278,12 +254,12 @@ pub(super) fn read(text: &str) -> ClientRequest {
                 String::from("the \"event\" of a send frame is a text"),
             ),
         },
-        ("publish", _) => match PublishRequest::read(text, &frame) {
+        ("publish", _) => match PublishRequest::read(&frame) {
             Ok(request) => ClientRequest::Publish(Box::new(request)),
             Err(why) => refuse("bad_request", why),
         },
         ("status", _) => ClientRequest::Status(StatusRequest {
-            id: frame.id.map(|id| RawValueEq(id.to_owned())),
+            id: frame.id.map(|id| RawValueEq::from(id.to_owned())),
             status: frame.data.map(|data| data.get().into()),
         }),
         (kind, _) => {
@@ -299,45 +275,16 @@ pub(super) fn read(text: &str) -> ClientRequest {
     }
 }
 
-/// Trace context of a `send` frame. The released [`ClientFrame`] has no place for it. A value of
-/// another type counts as absent, because released gateways ignore these names.
-fn trace_of(frame: &str) -> Option<Trace> {
-    #[derive(Deserialize)]
-    struct Fields<'a> {
-        #[serde(borrow)]
-        traceparent: Option<&'a RawValue>,
-        #[serde(borrow)]
-        tracestate: Option<&'a RawValue>,
-    }
-
-    // Most frames have none, and are not parsed twice.
-    if !frame.contains("traceparent") {
-        return None;
-    }
-    let Fields {
-        traceparent,
-        tracestate,
-    } = serde_json::from_str(frame).ok()?;
-
-    let text = |value: Option<&RawValue>| serde_json::from_str::<String>(value?.get()).ok();
-    Trace::read(
-        None,
-        text(traceparent).as_deref(),
-        text(tracestate).as_deref(),
-    )
+/// Trace context of a `send` frame.
+fn trace_of(frame: &ClientFrame<'_>) -> Option<Trace> {
+    let parent: String = value_of(frame.traceparent)?;
+    let state: Option<String> = value_of(frame.tracestate);
+    Trace::read(None, Some(parent.as_str()), state.as_deref())
 }
 
-/// Field `errors` of an `ack` frame, which is read as [`trace_of`] reads its fields.
-fn errors_of(frame: &str) -> Option<BTreeMap<u64, ReplyError>> {
-    #[derive(Deserialize)]
-    struct Fields {
-        errors: Option<BTreeMap<u64, ReplyError>>,
-    }
-
-    if !frame.contains("errors") {
-        return None;
-    }
-    serde_json::from_str::<Fields>(frame).ok()?.errors
+/// Value of a raw field. A value of another type counts as absent.
+fn value_of<T: DeserializeOwned>(field: Option<&RawValue>) -> Option<T> {
+    serde_json::from_str(field?.get()).ok()
 }
 
 /// Parses a frame, which has to be an object. The deserializer alone would also accept an array of
@@ -373,8 +320,8 @@ pub(crate) struct ConnectRequest {
     pub(crate) options: ConnectOptions,
 }
 
-/// Wishes of a client. A value of another type counts as absent, because released gateways ignore
-/// these names; `welcome` shows the heartbeat that applies.
+/// Wishes of a client. A value of another type counts as absent; `welcome` shows the heartbeat
+/// that applies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ConnectOptions {
     pub(crate) heartbeat_ms: Option<u64>,
@@ -397,31 +344,16 @@ impl ConnectOptions {
         }
     }
 
-    fn of_frame(text: &str) -> Self {
-        #[derive(Default, Deserialize)]
-        struct Fields<'a> {
-            #[serde(borrow)]
-            heartbeat_ms: Option<&'a RawValue>,
-            #[serde(borrow)]
-            topic_events: Option<&'a RawValue>,
-            #[serde(borrow)]
-            calls: Option<&'a RawValue>,
-        }
-
-        let Fields {
-            heartbeat_ms,
-            topic_events,
-            calls,
-        } = serde_json::from_str(text).unwrap_or_default();
+    fn of_frame(frame: &ClientFrame<'_>) -> Self {
         let mut options = Self {
-            recovery: RecoveryRequest::of_frame(text),
+            recovery: RecoveryRequest::of_frame(frame),
             ..Self::default()
         };
 
         for (name, value) in [
-            ("heartbeat_ms", heartbeat_ms),
-            ("topic_events", topic_events),
-            ("calls", calls),
+            ("heartbeat_ms", frame.heartbeat_ms),
+            ("topic_events", frame.topic_events),
+            ("calls", frame.calls),
         ] {
             options.take(name, value.map_or("", RawValue::get));
         }
@@ -463,6 +395,7 @@ impl ConnectRequest {
 pub(super) fn read_connect(frame_text: &str) -> Option<ConnectRequest> {
     let frame = frame(frame_text).filter(|frame| frame.kind == "connect")?;
     let meta = frame.meta.map(|meta| meta.get().to_owned());
+    let options = ConnectOptions::of_frame(&frame);
     Some(ConnectRequest {
         user: frame.user,
         device: frame.device,
@@ -474,7 +407,7 @@ pub(super) fn read_connect(frame_text: &str) -> Option<ConnectRequest> {
         topics: frame.topics.unwrap_or_default(),
         id: frame.id.map(ToOwned::to_owned),
         resume: frame.resume,
-        options: ConnectOptions::of_frame(frame_text),
+        options,
     })
 }
 

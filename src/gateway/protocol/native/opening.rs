@@ -6,8 +6,8 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::limits::{
     CHANNEL_BYTES_MAX, NAME_BYTES_MAX, USER_BYTES_MAX, is_optional_name, is_user,
 };
-use switchboard_wire::bodies::ErrorCode;
 use switchboard_wire::client::ResumeFrom;
+use switchboard_wire::http::ErrorCode;
 
 use super::Native;
 use super::credentials::{self, bearer};

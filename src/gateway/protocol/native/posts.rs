@@ -12,7 +12,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use switchboard_deadline::Deadline;
 use switchboard_push::view::{SessionLoad, View};
-use switchboard_wire::bodies::ErrorCode;
+use switchboard_wire::http::ErrorCode;
 use switchboard_wire::peer::{ClientPost, GatewayAnswer, GatewayAsk, PostOutcome};
 
 use crate::admission::refusal::Refusal;

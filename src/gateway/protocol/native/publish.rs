@@ -186,6 +186,6 @@ fn answer(id: Option<RawValueEq>, result: Option<PushResult>) -> Option<ServerFr
     id.map(|id| ServerFrame::Ok {
         re: Box::new(id),
         revision,
-        data: data.map(|data| Box::new(RawValueEq(data))),
+        data: data.map(|data| Box::new(RawValueEq::from(data))),
     })
 }

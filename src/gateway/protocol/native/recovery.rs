@@ -16,7 +16,7 @@ use crate::connection::decisions::take_unknown_topics;
 use crate::connection::handle::Handle;
 use crate::peers::context::PeerContext;
 use crate::recovery::cursors::{
-    Check, CheckResult, INBOX, NoticeKind, Place, Start, StreamNotice, StreamOpening,
+    Check, CheckResult, CursorPlace, INBOX, NoticeKind, Start, StreamNotice, StreamOpening,
 };
 use crate::recovery::resume::ResumableClient;
 use crate::recovery::streams::StoredStreams;
@@ -196,7 +196,7 @@ pub(super) async fn begin(
     // With these places in the id of its `welcome`, a client that leaves at once needs no gap.
     if let Some(id) = id {
         for opening in &openings {
-            if let Place::At(position) = &opening.place {
+            if let CursorPlace::At(position) = &opening.place {
                 let topic = Some(&*opening.name).filter(|name| *name != INBOX);
                 id.set_position(StreamKey::of(topic), Some(*position));
             }

@@ -1,12 +1,11 @@
-//! Wishes of a client about stored messages. A value of another type counts as absent, because
-//! released gateways ignore these names.
+//! Wishes of a client about stored messages. A value of another type counts as absent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::Value;
-use serde_json::value::RawValue;
 use switchboard_directory::scope;
+use switchboard_wire::client::ClientFrame;
 use switchboard_wire::stored::Position;
 
 use crate::recovery::cursors::Start;
@@ -52,21 +51,17 @@ impl RecoveryRequest {
     }
 
     /// Reads the fields of a `connect` or `subscribe` frame.
-    pub(crate) fn of_frame(text: &str) -> Self {
-        let fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).unwrap_or_default();
-
+    pub(crate) fn of_frame(frame: &ClientFrame<'_>) -> Self {
         let mut request = Self::default();
-        for name in [
-            "recover",
-            "returning",
-            "inbox_since",
-            "inbox_last",
-            "since",
-            "last",
+        for (name, field) in [
+            ("recover", frame.recover),
+            ("returning", frame.returning),
+            ("inbox_since", frame.inbox_since),
+            ("inbox_last", frame.inbox_last),
+            ("since", frame.since),
+            ("last", frame.last),
         ] {
-            let value = fields
-                .get(name)
-                .and_then(|value| serde_json::from_str(value.get()).ok());
+            let value = field.and_then(|json| serde_json::from_str(json.get()).ok());
             match value {
                 Some(Value::Object(positions)) if name == "since" => {
                     request.names_a_start = true;
@@ -174,6 +169,11 @@ mod tests {
 
     const AT: Position = Position { offset: 10, tag: 1 };
 
+    fn of_fields(fields: &str) -> RecoveryRequest {
+        let frame = format!(r#"{{"type":"connect",{fields}}}"#);
+        RecoveryRequest::of_frame(&serde_json::from_str(&frame).unwrap())
+    }
+
     #[test]
     fn a_url_and_a_frame_say_the_same() {
         let mut query = RecoveryRequest::default();
@@ -184,8 +184,8 @@ mod tests {
         ] {
             query.take(name, value);
         }
-        let frame = r#"{"since":{"room:7":"a-00000001","b":null,"c":""},"last":"5","inbox_since":"a-00000001"}"#;
-        assert_eq!(RecoveryRequest::of_frame(frame), query);
+        let frame = r#""since":{"room:7":"a-00000001","b":null,"c":""},"last":"5","inbox_since":"a-00000001""#;
+        assert_eq!(of_fields(frame), query);
         assert_eq!(
             (query.start_of_topic("room:7"), query.start_of_topic("b")),
             (Start::Since(AT), Start::Last(5))
@@ -198,12 +198,11 @@ mod tests {
 
     #[test]
     fn values_with_another_meaning_ask_for_nothing() {
-        let request =
-            RecoveryRequest::of_frame(r#"{"since":1700000000,"last":"name","recover":null}"#);
+        let request = of_fields(r#""since":1700000000,"last":"name","recover":null"#);
         assert_eq!(
             (request.is_on(), request.start_of_topic("a")),
             (false, Start::Invalid)
         );
-        assert!(!RecoveryRequest::of_frame(r#"{"last":3,"recover":false}"#).is_on());
+        assert!(!of_fields(r#""last":3,"recover":false"#).is_on());
     }
 }

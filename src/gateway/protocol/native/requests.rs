@@ -63,17 +63,8 @@ pub(super) struct PublishRequest {
 }
 
 impl PublishRequest {
-    /// Reads a `publish` frame from its text and its known fields. The error names the wrong field.
-    pub(super) fn read(text: &str, frame: &ClientFrame<'_>) -> Result<Self, String> {
-        /// The released [`ClientFrame`] has no place for these.
-        #[derive(Deserialize)]
-        struct Fields<'a> {
-            #[serde(borrow)]
-            topic: Option<&'a RawValue>,
-            #[serde(borrow)]
-            volatile: Option<&'a RawValue>,
-        }
-
+    /// Reads a `publish` frame. The error names the wrong field.
+    pub(super) fn read(frame: &ClientFrame<'_>) -> Result<Self, String> {
         fn parse<'a, T: Deserialize<'a>>(
             field: Option<&'a RawValue>,
             expected: &str,
@@ -84,15 +75,14 @@ impl PublishRequest {
                 .map_err(|_| expected.to_owned())
         }
 
-        let Fields { topic, volatile } =
-            serde_json::from_str(text).map_err(|_| "a frame has each field once")?;
         Ok(Self {
-            id: frame.id.map(|id| RawValueEq(id.to_owned())),
-            topic: parse(topic, "\"topic\" is a text")?
+            id: frame.id.map(|id| RawValueEq::from(id.to_owned())),
+            topic: parse(frame.topic, "\"topic\" is a text")?
                 .ok_or("the frame names no \"topic\"; it takes exactly one")?,
             event: parse(frame.event, "\"event\" is a text")?,
             data: frame.data.map_or("null", RawValue::get).to_owned(),
-            is_volatile: parse(volatile, "\"volatile\" is true or false")?.unwrap_or_default(),
+            is_volatile: parse(frame.volatile, "\"volatile\" is true or false")?
+                .unwrap_or_default(),
         })
     }
 }

@@ -12,8 +12,8 @@ use axum::routing::{any, get};
 use hyper_util::rt::TokioIo;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::http::WRONG_PORT_HEADER;
-use switchboard_wire::bodies::ErrorCode;
 use switchboard_wire::client::SUBPROTOCOL;
+use switchboard_wire::http::ErrorCode;
 
 use super::client;
 use super::credentials::has_bearer;

@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 
 use switchboard_runtime::random;
 
+use switchboard_wire::delivery::{Message, Payload};
+
 use super::*;
 
 /// Input of a client.
@@ -23,13 +25,13 @@ struct Bench {
 }
 
 fn tail(link: Link) -> Arc<PushTail> {
-    Arc::new(PushTail::new(
-        &link.message_id("m-1"),
-        Some("t"),
-        None,
-        ("data", "1"),
-        false,
-    ))
+    Arc::new(PushTail::of(&Message {
+        id: link.message_id("m-1").into(),
+        data: Payload::Json("1".into()),
+        topic: Some("t".into()),
+        link: Some(link),
+        ..Message::default()
+    }))
 }
 
 impl Bench {
@@ -43,7 +45,7 @@ impl Bench {
             StreamOpening {
                 name: "t".into(),
                 start: Start::Since(head),
-                place: Place::At(head),
+                place: CursorPlace::At(head),
             },
             Request::CONNECT,
         );
@@ -91,7 +93,7 @@ impl Bench {
 
     /// Answers as the store would, in pages of three.
     fn answer(&self, check: &Check) -> CheckResult {
-        let (Place::At(mut at), Need::Routine | Need::Fresh | Need::NextPage) =
+        let (CursorPlace::At(mut at), Need::Routine | Need::Fresh | Need::NextPage) =
             (check.place, check.need)
         else {
             return CheckResult::Skipped;
@@ -195,7 +197,7 @@ fn a_new_start_rests_until_the_answer_to_its_own_request() {
     let opening = StreamOpening {
         name: "t".into(),
         start: Start::Since(bench.head),
-        place: Place::At(bench.head),
+        place: CursorPlace::At(bench.head),
     };
     let requests = [(); 2].map(|()| bench.cursors.open_all(vec![opening.clone()]));
     let link = bench.append();

@@ -26,7 +26,7 @@ use tokio::time::sleep;
 use crate::connection::handle::Handle;
 use crate::metrics::GatewayMetrics;
 use crate::recovery::cursors::{
-    Check, CheckResult, GapReason, INBOX, Need, Place, Start, StreamOpening,
+    Check, CheckResult, CursorPlace, GapReason, INBOX, Need, Start, StreamOpening,
 };
 use crate::replica::Replica;
 use crate::table::ConnectionTable;
@@ -116,17 +116,22 @@ impl StoredStreams {
         }
     }
 
-    async fn place(&self, stream: Option<Stream>, start: Start, mut deadline: Deadline) -> Place {
+    async fn place(
+        &self,
+        stream: Option<Stream>,
+        start: Start,
+        mut deadline: Deadline,
+    ) -> CursorPlace {
         let last = match start {
-            Start::Since(position) => return Place::At(position),
+            Start::Since(position) => return CursorPlace::At(position),
             Start::Invalid => {
-                return Place::Unknown {
+                return CursorPlace::Unknown {
                     reason: GapReason::InvalidPosition,
                     last: 0,
                 };
             }
             Start::AfterGap(last) => {
-                return Place::Unknown {
+                return CursorPlace::Unknown {
                     reason: GapReason::NoPosition,
                     last: last.unwrap_or(0),
                 };
@@ -135,7 +140,7 @@ impl StoredStreams {
             Start::Now => 0,
         };
 
-        let unknown = Place::Unknown {
+        let unknown = CursorPlace::Unknown {
             reason: GapReason::NoPosition,
             last,
         };
@@ -146,7 +151,7 @@ impl StoredStreams {
             match self.reads.pause() {
                 Some(Pause {
                     stopped: Some(stopped),
-                }) => return Place::Awaited { stopped, last },
+                }) => return CursorPlace::Awaited { stopped, last },
                 // The end of a move takes a moment.
                 Some(_) => deadline = Deadline::after(OPEN_WITHIN),
                 None => {}
@@ -157,7 +162,9 @@ impl StoredStreams {
                 .limit(&mut bounds)
                 .await
             {
-                Ok(bounds) => return bounds.map_or(unknown, |bounds| Place::At(bounds.start)),
+                Ok(bounds) => {
+                    return bounds.map_or(unknown, |bounds| CursorPlace::At(bounds.start));
+                }
                 Err(_) if is_last => return unknown,
                 Err(_) => {}
             }
@@ -223,13 +230,13 @@ impl StoredStreams {
         };
 
         let position = match check.place {
-            Place::At(position) => position,
-            Place::Unknown { last, .. } => {
+            CursorPlace::At(position) => position,
+            CursorPlace::Unknown { last, .. } => {
                 return Ok(CheckResult::Gap(
                     self.reads.bounds(&stream, last).await?.start,
                 ));
             }
-            Place::Awaited { stopped, last } => {
+            CursorPlace::Awaited { stopped, last } => {
                 return self.awaited_start(stream, stopped, last).await;
             }
         };

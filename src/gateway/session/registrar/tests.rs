@@ -207,7 +207,7 @@ impl Bench {
         wanted.sort();
         let joined: Vec<Arc<str>> = self
             .world
-            .read(|directory| directory.topics_of(epoch, None).cloned().collect());
+            .read(|directory| directory.topics_of(epoch, None).map(Arc::from).collect());
         assert_eq!(joined, wanted, "{why}");
     }
 }

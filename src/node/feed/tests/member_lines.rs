@@ -148,7 +148,7 @@ async fn member_lines_reach_no_reader_without_types_no_history_and_no_replica() 
     );
     assert_eq!(node.history("ann").await.lines.len(), 4);
 
-    let frames = node.frames(&node.filter(false), 2, 64).unwrap();
+    let frames = node.frames(&node.filter(), 2, 64).unwrap();
     assert!(
         matches!(frames[..], [WatchFrame::Events { revision: 4, .. }]),
         "{frames:?}"

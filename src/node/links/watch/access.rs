@@ -5,10 +5,9 @@ use std::io;
 use std::sync::Arc;
 
 use switchboard_directory::{
-    ApiKey, ApiKeys, Apps, MemberRules, MessageRules, Revision, Revocation, RevokedUsers, scope,
+    ApiKey, ApiKeys, Apps, MemberRules, MessageRules, Revision, Revocation, RevokedUsers,
 };
 use switchboard_wire::frames::WatchMessage;
-use switchboard_wire::versions::{APPS, KEYS, MEMBER_RULES, REVOKES, STORED_MESSAGES};
 use switchboard_wire::watch::{
     AppChanges, KeyChange, KeyChanges, MemberRuleChanges, Revocations, RuleChanges,
 };
@@ -35,8 +34,6 @@ const NO_REVOCATION: Revocation = Revocation {
 /// Revocations, keys, apps and rules that a watcher has.
 #[derive(Default)]
 pub(super) struct SentAccess {
-    /// Protocol version of the watcher.
-    version: u8,
     has_begun: bool,
     revoked: RevokedUsers,
     keys: ApiKeys,
@@ -47,14 +44,7 @@ pub(super) struct SentAccess {
 }
 
 impl SentAccess {
-    pub(super) fn new(version: u8) -> Self {
-        Self {
-            version,
-            ..Self::default()
-        }
-    }
-
-    /// Brings the watcher's copy up to the state, as far as its version goes.
+    /// Brings the watcher's copy up to the state.
     pub(super) async fn update(
         &mut self,
         state: &ReplicatedDirectory,
@@ -75,21 +65,11 @@ impl SentAccess {
             )
         };
 
-        if self.version >= REVOKES {
-            self.send_revocations(revoked, to).await?;
-        }
-        if self.version >= KEYS {
-            self.send_keys(keys, to).await?;
-        }
-        if self.version >= MEMBER_RULES {
-            self.send_member_rules(member_rules, to).await?;
-        }
-        if self.version >= STORED_MESSAGES {
-            self.send_rules(rules, to).await?;
-        }
-        if self.version >= APPS {
-            self.send_apps(apps, to).await?;
-        }
+        self.send_revocations(revoked, to).await?;
+        self.send_keys(keys, to).await?;
+        self.send_member_rules(member_rules, to).await?;
+        self.send_rules(rules, to).await?;
+        self.send_apps(apps, to).await?;
 
         self.has_begun = true;
         Ok(())
@@ -118,15 +98,11 @@ impl SentAccess {
     }
 
     async fn send_keys(&mut self, keys: ApiKeys, to: &mut WatchWriter) -> io::Result<()> {
-        let change = |(name, key): (&Arc<str>, Option<&Arc<ApiKey>>)| {
-            // A release without apps would give their keys the whole cluster.
-            let is_understood = self.version >= APPS || scope::app_of(name).is_none();
-            is_understood.then(|| {
-                key.cloned()
-                    .map_or_else(|| KeyChange::Removed(Arc::clone(name)), KeyChange::Put)
-            })
+        let change = |(name, key): (&Arc<str>, Option<&Arc<ApiKey>>)| match key {
+            Some(key) => KeyChange::Put(Arc::clone(key)),
+            None => KeyChange::Removed(Arc::clone(name)),
         };
-        let changes = keys.changes_since(&self.keys).filter_map(change).collect();
+        let changes = keys.changes_since(&self.keys).map(change).collect();
 
         let message = |anew, more, changes| {
             WatchMessage::Keys(KeyChanges {

@@ -2,15 +2,20 @@
 
 use std::sync::Arc;
 
-use switchboard_directory::{Directory, Revision};
+use switchboard_directory::{Directory, Revision, Topic};
 use switchboard_push::view::{FormerConnections, Reachability};
 use switchboard_runtime::limit::Limit;
 use switchboard_wire::peer::Who;
-use switchboard_wire::watch::{EndedConnection, WatchAnswer};
+use switchboard_wire::watch::{EndedConnection, TopicList, WatchAnswer};
 
-use super::snapshot;
 use crate::changes::interests::Interest;
 use crate::requests::find::find;
+
+/// Maximum topics in one frame. A gateway stores that many in about a millisecond.
+const TOPICS_PER_FRAME: usize = 1024;
+
+/// Bytes of topics after which a frame takes no further one.
+const TOPIC_BYTES_PER_FRAME: usize = 256 << 10;
 
 /// Maximum former connections in one answer. With more, the watcher asks the gateways.
 const FORMER_MAX: Limit = Limit::new("former_in_lookup", 4096);
@@ -83,7 +88,7 @@ pub(crate) fn topics(
     let mut parts = Vec::new();
 
     loop {
-        let topics = snapshot::topics(&mut found);
+        let topics = next_topics(&mut found);
         let just_left = std::mem::take(&mut just_left);
         let more = found.peek().is_some();
         parts.push(WatchAnswer::FoundTopics {
@@ -96,4 +101,19 @@ pub(crate) fn topics(
             return parts;
         }
     }
+}
+
+/// Next topics that fit into a frame; none if none are left.
+fn next_topics(from: &mut impl Iterator<Item = Topic>) -> TopicList {
+    let mut topics = Vec::new();
+    let mut bytes = 0;
+
+    while topics.len() < TOPICS_PER_FRAME
+        && bytes <= TOPIC_BYTES_PER_FRAME
+        && let Some(Topic { topic, sessions }) = from.next()
+    {
+        bytes += topic.len() + size_of_val(&*sessions);
+        topics.push((topic, sessions));
+    }
+    topics
 }

@@ -9,7 +9,6 @@ use switchboard_runtime::net::WriteHalf;
 use switchboard_runtime::net::framed::{self, Encoded};
 use switchboard_wire::frames::WatchMessage;
 use switchboard_wire::peer::WatchFrame;
-use switchboard_wire::watch_frames::NodeFrame;
 use tokio::time::Instant;
 
 /// Longest time for a write. A watcher that takes longer does not read. It loses only its link,
@@ -45,14 +44,6 @@ impl WatchWriter {
     }
 
     pub(super) async fn send_frame(&mut self, frame: &Encoded<WatchMessage>) -> io::Result<()> {
-        self.gather(frame).await
-    }
-
-    pub(super) async fn send_extended(&mut self, frame: &NodeFrame) -> io::Result<()> {
-        self.gather(&framed::encode(frame)).await
-    }
-
-    async fn gather(&mut self, frame: &[u8]) -> io::Result<()> {
         self.gathered.extend_from_slice(frame);
         if self.gathered.len() < GATHER_BYTES {
             Ok(())

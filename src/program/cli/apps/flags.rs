@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use switchboard_directory::AppEvent;
 use switchboard_runtime::secret_file::read_secret;
-use switchboard_wire::bodies::{AppBody, AppWebhookBody};
+use switchboard_wire::http::{AppBody, AppWebhookBody};
 
 use crate::cli::{CommandError, Exit, times};
 

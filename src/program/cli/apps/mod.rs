@@ -8,7 +8,7 @@ use axum::http::Method;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use switchboard_runtime::clock;
-use switchboard_wire::bodies::{AppBody, AppDetails, AppId, AppList, RotateBody};
+use switchboard_wire::http::{AppBody, AppDetails, AppId, AppList, RotateBody};
 
 use self::flags::{AppFlags, SecretFlags};
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};

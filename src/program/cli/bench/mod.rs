@@ -14,7 +14,7 @@ use std::time::Duration;
 use clap::Args;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::{net, random};
-use switchboard_wire::bodies::Gateways;
+use switchboard_wire::http::Gateways;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::{Args, Command, FromArgMatches, ValueEnum};
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate, complete};
 use switchboard_runtime::net::http::Authorities;
-use switchboard_wire::bodies::{AppList, Cluster, Gateways, KeyList, WebhookList};
+use switchboard_wire::http::{AppList, Cluster, Gateways, KeyList, WebhookList};
 
 use super::http::ApiClient;
 use super::name_kind::NameKind;

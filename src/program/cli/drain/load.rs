@@ -1,6 +1,6 @@
 //! Clients and streams that a drained gateway or server still has.
 
-use switchboard_wire::bodies::DrainAnswer;
+use switchboard_wire::http::DrainAnswer;
 
 use crate::cli::first_commands::quoted;
 use crate::cli::phrases::counted;

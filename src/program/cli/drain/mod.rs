@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use clap::Args;
 use switchboard_runtime::clock::millis;
-use switchboard_wire::bodies::{DrainAnswer, DrainBody};
+use switchboard_wire::http::{DrainAnswer, DrainBody};
 use tokio::time::{Instant, sleep};
 
 use self::load::Load;

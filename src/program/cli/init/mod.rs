@@ -15,7 +15,7 @@ use clap::Args;
 use switchboard_wire::peer::DEFAULT_CLUSTER;
 
 use super::{CommandError, Exit, print};
-use crate::installation::{is_data_dir, standalone_node_dir};
+use crate::installation::{is_data_dir, serve_node_dir};
 use plan::{Plan, PlanError};
 use processes::Role;
 use settings::{Successor, Template};
@@ -86,7 +86,7 @@ fn write(args: &InitArgs) -> Result<String, CommandError> {
     ];
     let processes = processes::parse(&lists).map_err(refused)?;
     let dir = absolute("--dir", &args.dir)?;
-    let from = args.from.as_deref().map(standalone_dir).transpose()?;
+    let from = args.from.as_deref().map(serve_dir).transpose()?;
 
     let successor = from.as_deref().zip(processes.first());
     let config_dir = args.config_dir.as_str();
@@ -104,7 +104,7 @@ fn write(args: &InitArgs) -> Result<String, CommandError> {
             node,
             data_dir: match node.role {
                 Role::Host => from.display().to_string(),
-                _ => standalone_node_dir(from).display().to_string(),
+                _ => serve_node_dir(from).display().to_string(),
             },
         }),
     };
@@ -155,13 +155,13 @@ fn absolute(flag: &str, dir: &Path) -> Result<PathBuf, CommandError> {
     }
 }
 
-/// Checks that `switchboard standalone` has run in a directory.
-fn standalone_dir(dir: &Path) -> Result<PathBuf, CommandError> {
+/// Checks that `switchboard serve` has run in a directory.
+fn serve_dir(dir: &Path) -> Result<PathBuf, CommandError> {
     let dir = absolute("--from", dir)?;
     match dir.read_dir() {
-        Ok(_) if is_data_dir(&standalone_node_dir(&dir)) => Ok(dir),
+        Ok(_) if is_data_dir(&serve_node_dir(&dir)) => Ok(dir),
         Ok(_) => Err(refused(format!(
-            "--from {}: this is not the --data-dir of `switchboard standalone`",
+            "--from {}: this is not the --data-dir of `switchboard serve`",
             dir.display()
         ))),
         Err(error) => Err(refused(format!(

@@ -86,8 +86,8 @@ pub(super) struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    /// Compares the wanted files with those in `dir`. `from` is the folder of a standalone
-    /// installation, whose secrets count as existing ones.
+    /// Compares the wanted files with those in `dir`. `from` is the folder of an installation on
+    /// one machine, whose secrets count as existing ones.
     pub(super) fn new(
         dir: &'a Path,
         from: Option<&Path>,
@@ -323,7 +323,7 @@ fn new_secret(
     from: Option<&Path>,
     earlier: &[EarlierFile],
 ) -> Result<String, PlanError> {
-    // The state of a standalone installation depends on its cluster secret.
+    // The state of an installation on one machine depends on its cluster secret.
     let mut used_by = if name == CLUSTER_SECRET { from } else { None };
     for file in earlier {
         if names_secret(&read_text(&file.path)?, name) {

@@ -23,7 +23,7 @@ pub(super) struct Template<'a> {
     pub(super) successor: Option<Successor<'a>>,
 }
 
-/// Node that continues a standalone installation.
+/// Node that continues an installation on one machine.
 #[derive(Debug)]
 pub(super) struct Successor<'a> {
     pub(super) node: &'a Process,
@@ -121,10 +121,7 @@ impl Template<'_> {
 
     fn data_dir(&self, node: &Process) -> String {
         let usual = self.state(node, node.role.verb());
-        line(
-            "data_dir",
-            self.data_dir_of_standalone(node).unwrap_or(&usual),
-        )
+        line("data_dir", self.continued_data_dir(node).unwrap_or(&usual))
     }
 
     fn backups(&self, node: &Process) -> [String; 2] {
@@ -134,7 +131,7 @@ impl Template<'_> {
         ]
     }
 
-    fn data_dir_of_standalone(&self, node: &Process) -> Option<&str> {
+    fn continued_data_dir(&self, node: &Process) -> Option<&str> {
         self.successor
             .as_ref()
             .filter(|successor| successor.node == node)
@@ -163,7 +160,7 @@ impl Template<'_> {
             .has_node()
             .then(|| ("advertise_peer", process.peer()));
         let data_dir = self
-            .data_dir_of_standalone(process)
+            .continued_data_dir(process)
             .map(|dir| ("data_dir", dir.to_owned()));
         for (key, wanted) in own_entry.into_iter().chain(data_dir) {
             if let Some((DeValue::String(found), _)) = find(key)

@@ -32,7 +32,7 @@ pub(super) struct Steps<'a> {
     pub(super) state_dir: &'a str,
     pub(super) processes: &'a [Process],
     pub(super) files: &'a [HostFile],
-    /// Node that continues a standalone installation.
+    /// Node that continues an installation on one machine.
     pub(super) successor: Option<&'a Process>,
     /// Whether the file of targets has the current ones.
     pub(super) has_targets: bool,

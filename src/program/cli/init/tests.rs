@@ -249,7 +249,7 @@ fn a_run_that_could_split_a_cluster_is_refused_and_writes_nothing() {
     let grown = "--nodes a,b,c --gateways x";
     refuses(
         &format!("{grown} --from {}", dir.display()),
-        "not the --data-dir of `switchboard standalone`",
+        "not the --data-dir of `switchboard serve`",
     );
     fs::write(dir.join("x/token.secret"), "another").unwrap();
     refuses(grown, "x/token.secret differ");

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use bytesize::ByteSize;
-use switchboard_wire::bodies::MessageStoreCompacted;
+use switchboard_wire::http::MessageStoreCompacted;
 
 use crate::cli::http::{ApiClient, COPY_WITHIN};
 use crate::cli::{ApiOptions, CommandError, print};

@@ -2,7 +2,7 @@
 
 use bytesize::ByteSize;
 use clap::Args;
-use switchboard_wire::bodies::{AppStreams, StreamDetails, StreamList};
+use switchboard_wire::http::{AppStreams, StreamDetails, StreamList};
 
 use crate::cli::http::{ApiClient, query};
 use crate::cli::print::{self, or_none};

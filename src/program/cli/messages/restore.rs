@@ -10,7 +10,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Method};
 use clap::Args;
 use switchboard_push::storage::backup::{BackupEncoder, BackupError, BackupReader};
-use switchboard_wire::bodies::MessagesRestored;
+use switchboard_wire::http::MessagesRestored;
 
 use crate::cli::backup_file::{is_stdio, stdin};
 use crate::cli::http::ApiClient;

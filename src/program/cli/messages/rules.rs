@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::http::Method;
 use clap::{ArgGroup, Args, Subcommand};
 use switchboard_directory::limits::{RETAINED_AGE_S, RETAINED_BYTES};
-use switchboard_wire::bodies::{MessageRuleBody, MessageRuleDetails, MessageRuleList};
+use switchboard_wire::http::{MessageRuleBody, MessageRuleDetails, MessageRuleList};
 
 use crate::cli::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use crate::cli::print::or_none;

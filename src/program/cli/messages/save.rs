@@ -11,7 +11,7 @@ use switchboard_runtime::net::http::without_secrets;
 
 use crate::cli::answer::Answer;
 use crate::cli::backup_file::Destination;
-use crate::cli::http::ApiClient;
+use crate::cli::http::{ApiClient, BACKUP_SILENCE_MAX, STORE_MARGIN};
 use crate::cli::snapshot::failed;
 use crate::cli::{ApiOptions, CommandError, Exit, paths, print};
 
@@ -90,12 +90,12 @@ async fn download(
     } else {
         "/v1/message-store/backup"
     };
-    let (api, stream) = client.download(path).await?;
+    let (api, open) = client.download(path).await?;
     let from = without_secrets(api);
 
-    if !stream.status.is_success() {
-        let answer = stream
-            .refusal()
+    if !open.status.is_success() {
+        let answer = open
+            .read()
             .await
             .map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
         let mut refused = CommandError::of_answer("messages save", &Answer::new(api, answer));
@@ -112,6 +112,8 @@ async fn download(
             .and_then(BackupReader::verify)
             .map_err(io::Error::other)
     };
+    // Each part may wait for the message store.
+    let stream = open.into_stream(BACKUP_SILENCE_MAX + STORE_MARGIN);
     let (totals, bytes) = destination.download(&from, stream, verify).await?;
     Ok(WrittenBackup {
         from,

@@ -2,7 +2,7 @@
 
 use axum::http::Method;
 use clap::Args;
-use switchboard_wire::bodies::{
+use switchboard_wire::http::{
     MessageStoreBody, MessageStoreDetails, MessageStoreMoved, MessageStoreReport, StoreEngine,
 };
 
@@ -35,9 +35,8 @@ pub(super) async fn run(StoreArgs { node, api }: &StoreArgs) -> Result<(), Comma
 /// Shows the store. The exit code says whether its place is known, whatever its state.
 async fn show(client: &ApiClient, api: &ApiOptions) -> Result<(), CommandError> {
     let answer = client.get(PATH).await?;
-    let report = answer.parse::<MessageStoreReport>("messages store");
 
-    match report.map(store_state::with_state) {
+    match answer.parse::<MessageStoreReport>("messages store") {
         Ok(report) if api.output.is_text() => {
             print::sentence(&sentence(&report.place))?;
             store_state::show_after("state", &report)

@@ -1,7 +1,7 @@
 //! `switchboard messages list` and `delete`: stored messages of a user or a topic.
 
 use clap::Args;
-use switchboard_wire::bodies::{MessagePage, MessagesDeleted, StoredMessageBody};
+use switchboard_wire::http::{MessagePage, MessagesDeleted, StoredMessageBody};
 
 use crate::cli::http::{ApiClient, encoded, query};
 use crate::cli::print::{self, or_none};

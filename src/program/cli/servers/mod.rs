@@ -1,14 +1,13 @@
 //! `switchboard servers`: the operator's own servers, which hold their sessions on streams.
 
-pub(super) mod report;
 mod tables;
 pub(super) mod usage;
 
 use clap::{Args, Subcommand};
-use switchboard_wire::bodies::ServerList;
+use switchboard_wire::http::ServerList;
 
 use super::http::ApiClient;
-use super::phrases::in_app;
+use super::phrases::{in_app, listed};
 use super::{ApiOptions, CommandError, OutputOptions, print};
 
 /// Examples in the long help.
@@ -68,7 +67,7 @@ async fn show(
     let output = args.api.output;
     let client = ApiClient::new(&args.api)?;
     let answer = client.get("/v1/servers").await?;
-    let mut list = match report::of_answer(&client, &answer).await {
+    let mut list = match answer.parse::<ServerList>("servers") {
         Ok(list) => list,
         Err(error) => {
             output.body(&answer.body)?;
@@ -84,8 +83,10 @@ async fn show(
     }
 
     table(&list, output)?;
-    if let Some(gap) = report::missing_reports(&list) {
-        print::note(&print::visible(&format!("not known: {gap}")));
+    if let Some(processes) = listed(&list.unknown) {
+        print::note(&print::visible(&format!(
+            "not known: there is no report about servers from {processes}"
+        )));
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use switchboard_api::diagnosis::Finding;
-use switchboard_wire::bodies::{Server, ServerApplication, ServerEndCounts, ServerList};
+use switchboard_wire::http::{Server, ServerApplication, ServerEndCounts, ServerList};
 
 use crate::cli::findings;
 use crate::cli::phrases::{in_app, listed, listed_up_to, span};
@@ -212,14 +212,8 @@ pub(super) fn refusals(list: &ServerList, output: OutputOptions) -> Result<(), C
 
 /// Says how far a table reaches back, so that an empty one is not mistaken for good news.
 fn note_window(list: &ServerList, rows: &str) {
-    if list.window_ms == 0 {
-        print::note(&format!(
-            "the process at --api reports no {rows}; upgrade it"
-        ));
-    } else {
-        print::note(&format!(
-            "these are the newest {rows} of the last {}",
-            span(list.window_ms)
-        ));
-    }
+    print::note(&format!(
+        "these are the newest {rows} of the last {}",
+        span(list.window_ms)
+    ));
 }

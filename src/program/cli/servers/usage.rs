@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use switchboard_wire::bodies::{Server, ServerList};
+use switchboard_wire::http::{Server, ServerList};
 
-use super::report;
 use crate::cli::details::Details;
 use crate::cli::http::ApiClient;
 use crate::cli::phrases::{counted, in_app, listed};
 use crate::cli::{CommandError, print};
 
-/// Query for the servers of all apps, because the key of an operator can open a stream in each.
-const ALL_APPS: &str = "?all_apps=true";
+/// Route for the servers of all apps, because the key of an operator can open a stream in each.
+const PATH: &str = "/v1/servers?all_apps=true";
+
+/// Name for the application of servers that give none.
+const UNNAMED: &str = "unnamed";
 
 /// Servers of one application that use a key or an app.
 #[derive(Debug, Serialize)]
@@ -29,15 +31,13 @@ pub(in crate::cli) struct Usage(Result<ServerList, CommandError>);
 impl Usage {
     /// Asks the API that has given another answer.
     pub(in crate::cli) async fn read(details: Details<'_>) -> Self {
-        Self(report::read(details, ALL_APPS).await)
+        Self(details.read("servers", PATH).await)
     }
 
     /// Asks the first API that answers.
     pub(in crate::cli) async fn read_anywhere(client: &ApiClient) -> Self {
-        match client.get(&format!("/v1/servers{ALL_APPS}")).await {
-            Ok(answer) => Self(report::of_answer(client, &answer).await),
-            Err(error) => Self(Err(error)),
-        }
+        let answer = client.get(PATH).await;
+        Self(answer.and_then(|answer| answer.parse("servers")))
     }
 
     /// Servers with this key, named as in `keys list`. `None` if there are no known ones, but there
@@ -95,7 +95,7 @@ impl Usage {
         let mut groups = BTreeMap::new();
         for server in servers.filter(|server| depends(server)) {
             let app = server.app.as_deref();
-            let application = server.application.as_deref().unwrap_or(report::UNNAMED);
+            let application = server.application.as_deref().unwrap_or(UNNAMED);
             let group = groups.entry((app, application)).or_insert(Dependents {
                 application,
                 app,

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
+use switchboard_client::apis::AnswerStream;
 use switchboard_node::offline;
-use switchboard_runtime::net::http::{ResponseStream, without_secrets};
-use switchboard_wire::bodies::{Cluster, MessageStoreDetails, StoreEngine};
+use switchboard_runtime::net::http::without_secrets;
+use switchboard_wire::http::{Cluster, MessageStoreDetails, StoreEngine};
 
 use crate::cli::answer::Answer;
 use crate::cli::backup_file::{Destination, is_stdio};
-use crate::cli::http::{ApiClient, explain};
+use crate::cli::http::{ApiClient, BACKUP_SILENCE_MAX, explain};
 use crate::cli::{ApiOptions, CommandError, Exit, print};
 
 /// Time limit for a node to take the snapshot before it sends the backup.
@@ -145,18 +146,17 @@ async fn sources(client: &ApiClient, is_stale: bool) -> Result<Vec<BackupSource>
 
 /// Opens a backup stream, and also returns the address of its node. Other nodes are tried only
 /// here, before the first byte is written.
-async fn open(
-    client: &ApiClient,
-    is_stale: bool,
-) -> Result<(String, ResponseStream), CommandError> {
+async fn open(client: &ApiClient, is_stale: bool) -> Result<(String, AnswerStream), CommandError> {
     let mut refused = None;
     for BackupSource { api, path } in sources(client, is_stale).await? {
         let node = without_secrets(&api);
-        match client.stream(&api, &path, TAKEN_WITHIN).await {
-            Ok(stream) if stream.status.is_success() => return Ok((node, stream)),
-            Ok(stream) => {
+        match client.open_at(&api, &path, TAKEN_WITHIN).await {
+            Ok(open) if open.status.is_success() => {
+                return Ok((node, open.into_stream(BACKUP_SILENCE_MAX)));
+            }
+            Ok(open) => {
                 let what = format!("the backup from {node}");
-                if let Ok(answer) = stream.refusal().await {
+                if let Ok(answer) = open.read().await {
                     refused = Some(CommandError::of_answer(&what, &Answer::new(&node, answer)));
                 }
             }
@@ -170,8 +170,8 @@ async fn open(
         }
     }
 
-    let mut refused =
-        refused.unwrap_or_else(|| CommandError::new(Exit::Usage, "--api: name at least one URL"));
+    let lost = || CommandError::new(Exit::Failed, "no directory node sends a backup");
+    let mut refused = refused.unwrap_or_else(lost);
     if refused.exit == Exit::NoQuorum && !is_stale {
         refused
             .message

@@ -1,7 +1,7 @@
 //! Diagnosis of a user as lines for people.
 
 use switchboard_api::diagnosis::{GatewayOnPath, GatewayState, UserDiagnosis};
-use switchboard_wire::bodies::{EndedServer, Server, ServerState};
+use switchboard_wire::http::{EndedServer, Server, ServerState};
 
 use crate::cli::phrases::{labelled, listed_up_to, span};
 use crate::cli::{findings, history};

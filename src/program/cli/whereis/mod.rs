@@ -6,7 +6,7 @@ mod lines;
 
 use clap::Args;
 use switchboard_api::diagnosis::UserDiagnosis;
-use switchboard_wire::bodies::UserBody;
+use switchboard_wire::http::UserBody;
 
 use super::details::{Details, with_field};
 use super::http::{ApiClient, encoded};

@@ -19,8 +19,7 @@ use crate::roles::dev_credentials::DevCredentials;
 use crate::roles::{failed, housekeeping};
 use crate::shutdown::Shutdown;
 
-/// Longest wait of a node for the rule, after its apps. The rule needs all members, and a cluster
-/// from an earlier release may have an absent one.
+/// Longest wait of a node for the rule, after its apps.
 const RULE_WITHIN: Duration = Duration::from_secs(10);
 
 /// Runs the node until the shutdown.

@@ -323,23 +323,8 @@ impl Client {
         within: Duration,
         idle: Duration,
     ) -> Result<ResponseStream, ClientError> {
-        self.request_stream(Method::GET, url, headers, Bytes::new(), within, idle)
-            .await
-    }
-
-    /// Like [`Self::stream`], for any request.
-    pub async fn request_stream(
-        &self,
-        method: Method,
-        url: &str,
-        headers: HeaderMap,
-        body: Bytes,
-        within: Duration,
-        idle: Duration,
-    ) -> Result<ResponseStream, ClientError> {
-        let deadline = Deadline::after(within);
         let answer = self
-            .send(method, url, headers, body, deadline, within)
+            .open(Method::GET, url, headers, Bytes::new(), within)
             .await?;
 
         let (head, body) = answer.into_parts();
@@ -353,6 +338,20 @@ impl Client {
             silence: None,
             buffer: BytesMut::new(),
         })
+    }
+
+    /// Sends a request, and leaves the body of the answer and its limits to the caller. `within`
+    /// limits the wait for the head.
+    pub async fn open(
+        &self,
+        method: Method,
+        url: &str,
+        headers: HeaderMap,
+        body: Bytes,
+        within: Duration,
+    ) -> Result<axum::http::Response<Incoming>, ClientError> {
+        self.send(method, url, headers, body, Deadline::after(within), within)
+            .await
     }
 
     async fn send(
@@ -535,17 +534,6 @@ impl ResponseStream {
                 None => return Ok(Some(self.buffer.split().freeze())),
             }
         }
-    }
-
-    /// Reads a refusal completely: its body is short.
-    pub async fn refusal(self) -> Result<Response, ClientError> {
-        let status = self.status;
-        let headers = self.headers.clone();
-        Ok(Response {
-            status,
-            headers,
-            body: self.rest(LINE_BYTES_MAX).await?,
-        })
     }
 
     /// Reads the rest of the body, at most `limit` bytes. For the body of an error.

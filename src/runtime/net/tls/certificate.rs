@@ -13,7 +13,7 @@ use x509_cert::der::Decode;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
-use super::encodings::{self, DamagedPem};
+use super::encodings::{self, PemError};
 use super::provider;
 use crate::clock;
 use crate::net::{TextFileError, read_bytes};
@@ -84,10 +84,12 @@ pub enum CertificateError {
         path: PathBuf,
     },
     /// The file is damaged.
-    #[error("{} can't be read: {DamagedPem}", path.display())]
+    #[error("{} can't be read: {why}", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
+        /// Reason.
+        why: PemError,
     },
     /// The certificate is outside its period of validity.
     #[error("the certificate in {} {why}", path.display())]
@@ -148,7 +150,11 @@ impl Certificate {
     /// If a file can't be read, or certificate and key do not belong together.
     pub fn read(certificate: &Path, key: &Path) -> Result<Self, CertificateError> {
         let chain = chain(certificate)?;
-        let private = encodings::private_key(&read_bytes(key)?);
+        let private =
+            encodings::private_key(&read_bytes(key)?).map_err(|why| CertificateError::Damaged {
+                path: key.to_owned(),
+                why,
+            })?;
         let private = private.ok_or_else(|| CertificateError::NoKey {
             path: key.to_owned(),
         })?;
@@ -278,8 +284,9 @@ pub(super) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Certifi
             path: path.to_owned(),
         }),
         Ok(chain) => Ok(chain),
-        Err(DamagedPem) => Err(CertificateError::Damaged {
+        Err(why) => Err(CertificateError::Damaged {
             path: path.to_owned(),
+            why,
         }),
     }
 }
@@ -328,8 +335,14 @@ impl CertificateFacts {
 }
 
 /// Reads names and validity of the first certificate in a file's bytes; `None` if there is none.
-pub fn read_facts(file: impl AsRef<[u8]>) -> Option<CertificateFacts> {
-    CertificateFacts::of(encodings::certificates(file.as_ref()).ok()?.first()?)
+///
+/// # Errors
+/// If the file is in PEM, and damaged.
+pub fn read_facts(file: impl AsRef<[u8]>) -> Result<Option<CertificateFacts>, PemError> {
+    let certificates = encodings::certificates(file.as_ref())?;
+    Ok(certificates
+        .first()
+        .and_then(|der| CertificateFacts::of(der)))
 }
 
 fn ip_address(bytes: &[u8]) -> Option<IpAddr> {

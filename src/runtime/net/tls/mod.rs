@@ -29,6 +29,7 @@ use rustls::crypto::ring::kx_group;
 pub use authority::{Authority, AuthorityError, CertificateOrder, IssuedCertificate, Lifetime};
 pub use certificate::{Certificate, CertificateError, CertificateFacts, KeyPairError, read_facts};
 pub(super) use compact::CompactTls;
+pub use encodings::PemError;
 pub(super) use encodings::certificates;
 pub use listener::{ListenerTls, OpeningByte};
 pub use peer_name::{PeerName, PeerRole};

@@ -286,10 +286,7 @@ struct LoadedCredentials {
 
 /// Derives an authority from each secret. The first one issues the certificate of this process.
 fn derive_credentials(secrets: &ClusterSecrets, name: &PeerName) -> LoadedCredentials {
-    let mut keys = secrets.keys(PURPOSE);
-    if let Some(key) = secrets.key_of_comment(PURPOSE) {
-        keys.push(key);
-    }
+    let keys = secrets.keys(PURPOSE);
     let authorities: Vec<Authority> = keys.iter().map(Authority::derived).collect();
 
     let order = CertificateOrder {

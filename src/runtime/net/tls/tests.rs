@@ -66,6 +66,10 @@ fn expired(params: &mut CertificateParams) {
     params.not_after = date_time_ymd(2001, 1, 1);
 }
 
+fn utf16(text: &str) -> Vec<u8> {
+    text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
 #[test]
 fn a_chain_is_the_same_in_every_order_and_encoding() {
     let pki = Pki::new();
@@ -76,34 +80,19 @@ fn a_chain_is_the_same_in_every_order_and_encoding() {
         pki.root.der().clone(),
     ];
     let pems = [own.pem(), pki.middle.pem(), pki.root.pem()];
-    let utf16 = |text: &String| {
-        format!("\u{feff}{text}")
-            .encode_utf16()
-            .flat_map(u16::to_le_bytes)
-            .collect::<Vec<_>>()
-    };
     for order in [[0, 1, 2], [2, 1, 0], [1, 0, 2], [0, 2, 1]] {
-        let texts = order.map(|at| &pems[at]);
+        let text = order.map(|at| pems[at].as_str()).concat();
+        let marked = format!("\u{feff}{text}");
+        let commented = [
+            b"Bag Attributes \xe9\n# -----BEGIN CERTIFICATE-----\n",
+            text.as_bytes(),
+        ];
         for (form, bytes) in [
-            (
-                "no final newlines",
-                texts.map(|pem| pem.trim_end()).concat().into_bytes(),
-            ),
-            (
-                "byte-order marks",
-                texts
-                    .map(|pem| format!("\u{feff}{}", pem.trim_end()))
-                    .concat()
-                    .into_bytes(),
-            ),
-            (
-                "CRLF and indentation",
-                texts
-                    .map(|pem| pem.replace('\n', "\r\n  "))
-                    .concat()
-                    .into_bytes(),
-            ),
-            ("UTF-16", texts.map(utf16).concat()),
+            ("no final newline", text.trim_end().into()),
+            ("a byte-order mark", marked.clone().into_bytes()),
+            ("CRLF", text.replace('\n', "\r\n").into_bytes()),
+            ("comments", commented.concat()),
+            ("UTF-16", utf16(&marked)),
             ("DER", order.map(|at| expected[at].to_vec()).concat()),
         ] {
             for key in [key.serialize_der(), key.serialize_pem().into_bytes()] {
@@ -131,6 +120,37 @@ fn a_chain_is_the_same_in_every_order_and_encoding() {
     assert!(
         refused(&format!("{}{}", pems[0], &pems[1][..200]), &key).ends_with("cut off or damaged")
     );
+}
+
+#[test]
+fn a_file_whose_blocks_the_parser_would_skip_is_refused_with_the_cause() {
+    let pki = Pki::new();
+    let (own, key) = pki.issue(|_| {});
+    let [own, middle, key] = [own.pem(), pki.middle.pem(), key.serialize_pem()];
+    let refusal = |chain: &[u8], key: &str| {
+        let read = Certificate::read(&pki.file("chain", chain), &pki.file("key", key));
+        read.unwrap_err().to_string()
+    };
+
+    let lines = own.lines().count();
+    for (chain, line) in [
+        (format!("{}{middle}", own.trim_end()), lines),
+        (format!("{own}\u{feff}{middle}"), lines + 1),
+        (format!("{own}  {middle}"), lines + 1),
+    ] {
+        let refused = refusal(chain.as_bytes(), &key);
+        assert!(
+            refused.contains(&format!("start of line {line};")),
+            "{refused}"
+        );
+    }
+
+    let unmarked = refusal(&utf16(&own), &key);
+    assert!(unmarked.ends_with("with a byte-order mark"), "{unmarked}");
+
+    // The error of the parser would quote the whole key.
+    let in_one_line = refusal(own.as_bytes(), &key.replace('\n', " "));
+    assert!(in_one_line.ends_with("cut off or damaged"), "{in_one_line}");
 }
 
 #[test]

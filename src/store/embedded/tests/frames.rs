@@ -13,7 +13,7 @@ use switchboard_wire::survey::{StreamSize, Survey, SurveyQuery};
 use crate::suite::{keyed, message, request, stream};
 
 #[test]
-fn golden_frames_of_version_13() {
+fn golden_frames_of_reads_and_deletions() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden");
     let room = stream("room");
     let checkpoint = Checkpoint {
@@ -22,7 +22,6 @@ fn golden_frames_of_version_13() {
     };
     let operations = [
         StoreOperation::Check,
-        StoreOperation::Append(vec![message(&room, "a"), keyed(&room, "b", "k", 9)]),
         StoreOperation::Read(request(&room, ReadFrom::After(5))),
         StoreOperation::Read(request(&room, ReadFrom::Last(6))),
         StoreOperation::Delete(room),
@@ -70,7 +69,7 @@ fn golden_frames_of_version_13() {
 }
 
 #[test]
-fn golden_frames_of_shares_go_only_to_version_14() {
+fn golden_frames_of_appends_and_surveys() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden");
     let append = StoreOperation::Append(vec![Append {
         account: 7,
@@ -81,15 +80,14 @@ fn golden_frames_of_shares_go_only_to_version_14() {
         count_max: 3,
         cursor: Some("a:b".into()),
     });
-    assert_eq!(
-        (append.clone().sent(13), query.clone().sent(13)),
-        (Some(append.clone()), None)
-    );
-    let sent = [append.clone(), query].map(|operation| operation.sent(14).unwrap());
+    let sent = [append.clone(), query];
     check_messages(&golden.join("store-shares-14.hex"), &sent);
     let arrived: StoreOperation =
         postcard::from_bytes(&postcard::to_allocvec(&sent[0]).unwrap()).unwrap();
-    assert_eq!(arrived.received(), append);
+    assert_eq!(arrived, append);
+
+    let with_key = StoreOperation::Append(vec![keyed(&stream("room"), "b", "k", 9)]);
+    check_messages(&golden.join("store-keyed-append-14.hex"), &[with_key]);
 
     let mut survey = Survey {
         next: Some("a:c".into()),

@@ -21,7 +21,7 @@ use switchboard_push::storage::store::MessageStore;
 use switchboard_push::view::FreshnessError;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::Listener;
-use switchboard_wire::peer::{Hello, Purpose, SPEAKS};
+use switchboard_wire::peer::{Hello, Purpose};
 use switchboard_wire::store_copy::PlannedStop;
 use switchboard_wire::store_link::StoreOperation;
 use switchboard_wire::stored::{ReadFrom, StoreError};
@@ -119,7 +119,7 @@ async fn accept(listener: Listener, state: watch::Receiver<NodeState>) {
             else {
                 return;
             };
-            let mut serving = Box::pin(serve(&host, SPEAKS.1, reader, writer));
+            let mut serving = Box::pin(serve(&host, reader, writer));
             tokio::select! {
                 biased;
                 _ = state.changed() => {}

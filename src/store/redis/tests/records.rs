@@ -81,7 +81,7 @@ async fn golden_records_of_format_1_are_read_and_written() {
     let written: Vec<u8> = server.ask(&format!("GET {HEAD}")).await;
     assert_eq!(
         (&written[..21], written.len()),
-        (&[&offset[..], &tag, &head[12..21]].concat()[..], head.len())
+        (&[&offset[..], &tag, &[0; 9]].concat()[..], head.len())
     );
 }
 

@@ -16,7 +16,7 @@ import { connectionColumns, connectionList, disconnectButton } from './users.js'
 /** @typedef {import('../bodies.js').ConnectionBody} Connection */
 /** @typedef {import('../bodies.js').UserBody} User */
 /** @typedef {import('../bodies.js').UserDiagnosis} UserDiagnosis */
-/** @typedef {import('../rows.js').UserHistory} UserHistory */
+/** @typedef {import('../bodies.js').HistoryBody} UserHistory */
 /** @typedef {import('../bodies.js').UserTopics} UserTopics */
 
 /** Events that are shown. */

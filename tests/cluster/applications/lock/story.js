@@ -18,7 +18,7 @@ const SOON_MS = 20_000;
 const secret = randomBytes(32).toString('hex');
 writeFileSync(join(checkout, 'secret'), secret);
 const site = await startSite(secret);
-const { dev, ready } = await startCluster('prices', commandsOf('members')[0] ?? '', {
+const { dev, ready } = await startCluster('prices', commandsOf('docs/guides/members.md')[0] ?? '', {
   SWITCHBOARD_CLIENT_TOKEN_HMAC_SECRET_FILE: 'secret',
 });
 const [steady = assert.fail('no gateway'), freezing = assert.fail('no second gateway')] = ready.gateways;

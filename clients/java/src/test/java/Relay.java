@@ -3,6 +3,7 @@ import java.io.InputStream;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
+import java.net.SocketException;
 import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.util.Set;
@@ -48,7 +49,7 @@ final class Relay implements AutoCloseable {
     void cut() throws IOException {
         mode = Mode.REFUSE;
         for (Socket socket : sockets) {
-            socket.close();
+            reset(socket);
         }
     }
 
@@ -56,6 +57,15 @@ final class Relay implements AutoCloseable {
     public void close() throws IOException {
         listener.close();
         cut();
+    }
+
+    /** The JDK's WebSocket misses an orderly end that comes while it passes a message on. */
+    private static void reset(Socket socket) throws IOException {
+        try (socket) {
+            socket.setSoLinger(true, 0);
+        } catch (SocketException closed) {
+            // The connection has ended before.
+        }
     }
 
     private void accept(URI api) {

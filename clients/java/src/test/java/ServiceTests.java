@@ -119,6 +119,20 @@ final class ServiceTests extends Fixture {
     }
 
     @Test
+    void onlyACallThatWasNotAppliedGoesToTheNextAddress() throws Exception {
+        Call call = Call.of("job", null);
+        Stub cutOff = owned(new Stub("503 Service Unavailable",
+                "{\"error\":{\"code\":\"unavailable\",\"applied\":\"no\"},\"reason\":\"unreachable\"}", ""));
+        CallResult result = await(service(cutOff.url, apis[0]).call("nobody", call));
+        equal("offline", as(CallResult.NotSent.class, result).reason());
+
+        Stub routeless = owned(new Stub("404 Not Found",
+                "{\"error\":{\"code\":\"not_found\",\"message\":\"there is no route POST\"}}", ""));
+        Service misled = service(routeless.url, apis[0]);
+        equal("not_found", failure(SwitchboardException.class, () -> misled.call("nobody", call)).code());
+    }
+
+    @Test
     void refusalsFailTheFuture() {
         SwitchboardException refusal = failure(SwitchboardException.class, () -> service.user("u".repeat(256)));
         equal(List.of("bad_request", 400), List.of(refusal.code(), refusal.status()));

@@ -1,4 +1,5 @@
 import java.io.IOException;
+import java.io.OutputStream;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
@@ -41,6 +42,10 @@ final class Stub implements AutoCloseable {
                 client.getOutputStream().write(filler.getBytes(StandardCharsets.UTF_8));
                 Thread.sleep(TRICKLE_MS);
             }
+
+            // A close with an unread body would reset the connection, and lose the response.
+            client.shutdownOutput();
+            client.getInputStream().transferTo(OutputStream.nullOutputStream());
         } catch (IOException closed) {
             abandoned.complete(null);
         }

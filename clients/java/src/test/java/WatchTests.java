@@ -1,7 +1,6 @@
 import java.time.Duration;
 import java.util.concurrent.Future;
 import org.junit.jupiter.api.Test;
-import switchboard.service.Change;
 import switchboard.service.Registration;
 import switchboard.service.Registry;
 import switchboard.service.Service;
@@ -127,16 +126,16 @@ final class WatchTests extends Fixture {
     }
 
     @Test
-    void aChangeHasTheCauseOfTheEndOfAServer() throws Exception {
+    void anEventHasTheCauseOfTheEndOfAServer() throws Exception {
         String server = await(service.connection(arrive("ann").connection())).orElseThrow().gateway();
         Watch watch = await(service.watch(WatchOptions.defaults().types("gateway.down")));
 
         registry.close();
-        Change change;
+        WatchEvent event;
         do {
-            change = await(inThread(watch::nextChange));
-        } while (!change.event().gateway().equals(server));
-        equal("closed", change.cause());
+            event = nextOf(watch);
+        } while (!event.gateway().equals(server));
+        equal("closed", event.cause());
     }
 
     private long revision() throws Exception {

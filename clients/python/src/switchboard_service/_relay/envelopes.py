@@ -21,7 +21,7 @@ PART = 1
 MISSED = 2
 
 ALL_TOPICS = ""
-"""Name in a notice that stands for all sockets. A process of 0.5.0 skips it."""
+"""Name in a notice that stands for all sockets."""
 
 HEAD = struct.Struct("!BI")
 """Kind of a record, and the length of its content."""

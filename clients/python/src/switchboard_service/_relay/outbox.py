@@ -213,7 +213,7 @@ class Outbox:
             self._transmit_soon()
 
     def _send_notice(self, topics: tuple[str, ...]) -> None:
-        """Tells the processes of topics of a loss, in a message that all releases carry."""
+        """Tells the processes of topics of a loss."""
         receivers = (self.settings.base,) if ALL_TOPICS in topics else topics
         record = notice_of({*receivers, *topics})
         size = len(record) + RECORD_COST

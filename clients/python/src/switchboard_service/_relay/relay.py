@@ -8,7 +8,6 @@ import uuid
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import partial
-from typing import cast
 
 from .._clients import Client, Message
 from .._deliveries import Answer
@@ -22,7 +21,6 @@ from .._registrations import Registration
 from .._registry import Registry
 from .._reporting import log
 from .._session import EndReason
-from .._stream_link import StreamLink
 from .._stream_pushes import StreamPush
 from .._topics import Room
 from .._writes import REMEMBERED_MAX
@@ -88,7 +86,7 @@ class Relay(Outbox):
         self._runtime.deliveries.on_envelope = self._receive
         self._session = self._runtime.session
         self.memberships = self._session.memberships
-        self._link = cast(StreamLink, self._runtime.link)
+        self._link = self._runtime.link
 
         self._on_message = on_message
         self._reader = Reader(

@@ -9,7 +9,7 @@ DEFAULT = "flask-socketio"
 
 
 def warn_if_ignored(own: str) -> None:
-    """Adopting the channel would cut a process off from those with an earlier release."""
+    """A manager takes its channel only from its own argument."""
     wanted = _wanted()
     if wanted not in (None, DEFAULT, own):
         log.warning(

@@ -67,7 +67,6 @@ class Questions:
             self._take_answer(message)
 
     def _take_answer(self, answer: Json) -> None:
-        # In an outage, a server of 0.4.0 sends its answers to all servers.
         question = self._open.get(str(answer.get("id")))
         if question is None or answer.get("to") != self._relay.name:
             return

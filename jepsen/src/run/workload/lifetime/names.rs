@@ -92,9 +92,13 @@ async fn pass(
     }
 }
 
+const SYNC: &str = "/v1/sessions:sync";
+
 /// Session of a custom gateway with at most one connection.
 pub(super) struct CustomGateway {
-    path: String,
+    /// Request that renews the session.
+    renewal: Value,
+    session: String,
     /// Serial of the connection.
     pub(super) serial: u64,
 }
@@ -102,17 +106,17 @@ pub(super) struct CustomGateway {
 impl CustomGateway {
     pub(super) async fn open(operator: &Operator<'_>, name: &str) -> Result<Self, String> {
         let number = operator.number();
-        let open =
+        let mut renewal =
             json!({ "gateway": name, "nonce": format!("nonce-{number}"), "lease_ms": 60_000 });
-        let opened = operator
-            .change(Method::POST, "/v1/sessions", &open, 200)
-            .await?;
+        let opened = operator.change(Method::POST, SYNC, &renewal, 200).await?;
         let session = opened["session"]
             .as_str()
             .ok_or_else(|| format!("{name} got no session: {opened}"))?;
         let serial = operator.cluster.plan().past().map_or(0, |past| past.serial) + number;
+        renewal["session"] = session.into();
         Ok(Self {
-            path: format!("/v1/sessions/{session}"),
+            renewal,
+            session: session.to_owned(),
             serial,
         })
     }
@@ -120,35 +124,12 @@ impl CustomGateway {
     /// Registers the connection.
     pub(super) async fn register(&self, operator: &Operator<'_>) -> Result<(), String> {
         let ops = json!([{ "op": "register", "serial": self.serial, "user": format!("user-{}", self.serial) }]);
-        operator
-            .change(
-                Method::POST,
-                &format!("{}/batch", self.path),
-                &json!({ "ops": ops }),
-                200,
-            )
-            .await
-            .map(drop)
+        self.sync(operator, &ops).await.map(drop)
     }
 
     /// Renews the lease, and applies operations that are safe to repeat.
     pub(super) async fn batch(&self, operator: &Operator<'_>, ops: &Value) -> Result<(), String> {
-        operator
-            .change(
-                Method::PUT,
-                &format!("{}/renew", self.path),
-                &json!({}),
-                200,
-            )
-            .await?;
-        let done = operator
-            .change(
-                Method::POST,
-                &format!("{}/batch", self.path),
-                &json!({ "ops": ops }),
-                200,
-            )
-            .await?;
+        let done = self.sync(operator, ops).await?;
         if done["results"][0]["ok"] == true {
             Ok(())
         } else {
@@ -156,9 +137,29 @@ impl CustomGateway {
         }
     }
 
+    /// Repeats operations until they have results.
+    async fn sync(&self, operator: &Operator<'_>, ops: &Value) -> Result<Value, String> {
+        let mut body = self.renewal.clone();
+        body["ops"] = ops.clone();
+
+        let done = until(async || {
+            let done = operator.change(Method::POST, SYNC, &body, 200).await?;
+            if done["error"].is_object() {
+                return Err(format!("a batch has no results: {done}"));
+            }
+            Ok(done)
+        })
+        .await?;
+        if done["session"] != self.session {
+            return Err(format!("the session {} is over: {done}", self.session));
+        }
+        Ok(done)
+    }
+
     pub(super) async fn end(self, operator: &Operator<'_>) -> Result<(), String> {
+        let path = format!("/v1/sessions/{}", self.session);
         operator
-            .change(Method::DELETE, &self.path, &json!({ "fenced": true }), 410)
+            .change(Method::DELETE, &path, &json!({ "fenced": true }), 410)
             .await
             .map(drop)
     }

@@ -14,7 +14,7 @@ use switchboard_wire::session_stream::{
     EndReason, Failure, Operation, OperationResult, Per, Policy, Renewal, SyncRequest,
 };
 
-use super::{Change, Effect, RETRY_AFTER, Results, Session, Socket};
+use super::{Change, Effect, MetaChanges, RETRY_AFTER, Results, Session, Socket};
 use crate::registry::Closed;
 use crate::registry::state::members::MemberKey;
 use crate::registry::state::topics::Listing;
@@ -37,7 +37,7 @@ const TRY_AGAIN: u16 = 1013;
 
 /// Content of the latest request, which is repeated until it has results.
 #[derive(Debug, Default)]
-pub(super) struct Batch {
+pub(super) struct SyncBatch {
     seq: u64,
     operations: Vec<Operation>,
     /// Position of each takeover among the operations, and the arrival of its socket.
@@ -80,13 +80,14 @@ impl Session {
     pub(crate) fn has_unsent(&self) -> bool {
         !self.unsent.is_empty()
             || self.topics.unsent_count() > 0
+            || self.meta_changes.unsent_count() > 0
             || self.members.has_unsent(self.is_registering())
     }
 
     /// Number of changes without a result.
     pub(crate) fn pending_changes(&self) -> usize {
         let unsent = self.unsent.len() + self.topics.unsent_count() + self.members.unsent_count();
-        unsent + self.batch.operations.len()
+        unsent + self.meta_changes.unsent_count() + self.batch.operations.len()
     }
 
     /// Time of the next request, if nothing is unsent.
@@ -176,6 +177,7 @@ impl Session {
         self.continue_scan();
         let members = self.members.take(CHANGES_MAX, self.is_registering(), now);
         self.batch.operations.extend(members);
+        self.batch.operations.extend(self.meta_changes.take());
         self.take_sockets(now);
     }
 
@@ -252,6 +254,10 @@ impl Session {
 
     /// Joins all topics and registers all open sockets in a new session.
     fn restart(&mut self, id: String) {
+        self.lose_names();
+        self.finishing.clear();
+        self.meta_changes = MetaChanges::default();
+
         self.prefix = format!("c{}-", id.trim_start_matches('s'));
         if let Some(former) = self.id.replace(id) {
             self.effects.push(Effect::Ended(former));
@@ -260,7 +266,7 @@ impl Session {
             self.results = Results::Arrived;
         }
 
-        self.batch = Batch::default();
+        self.batch = SyncBatch::default();
         self.pending.clear();
         self.unsent.clear();
         self.topics.restart();
@@ -281,6 +287,7 @@ impl Session {
         for (operation, result) in operations.into_iter().zip(results) {
             match (operation, &result.error) {
                 (Operation::Register { serial, .. }, _) => self.settle_socket(serial, result),
+                (Operation::Meta { .. }, _) => self.meta_changes.settle(result),
                 (Operation::Join { topics: [name] }, None) => {
                     self.topics.settle(&name, Listing::Joined);
                     self.to_notify.extend(self.topics.take_early(&name));
@@ -316,15 +323,21 @@ impl Session {
         }
     }
 
+    /// Ends a socket whose registration has failed.
+    pub(super) fn refuse(&mut self, serial: Serial, failure: Failure) {
+        if let Some(socket) = self.socket(serial) {
+            let closed = Closed::refused(socket.close_code(&failure), failure);
+            self.evict(serial, closed, None);
+        }
+    }
+
     fn settle_socket(&mut self, serial: Serial, result: OperationResult) {
-        let Some(socket) = self.socket(serial) else {
+        if self.socket(serial).is_none() {
             return;
-        };
+        }
 
         if let Some(failure) = result.error {
-            let mut closed = Closed::new(socket.close_code(&failure), &failure.code);
-            closed.owner = failure.owner;
-            self.evict(serial, closed, None);
+            self.refuse(serial, failure);
         } else if let Some(granted) = result.granted {
             self.grant(serial, granted);
         } else if result.pending {

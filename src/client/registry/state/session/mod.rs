@@ -4,6 +4,8 @@
 //! close. A failed request is sent again, so no change is lost, and none takes effect twice.
 
 mod batches;
+mod meta_changes;
+mod names;
 mod subscriptions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +19,10 @@ use super::members::Members;
 use super::topics::Topics;
 use super::{Moment, Serial};
 use crate::registry::Closed;
-use batches::Batch;
+use crate::registry::options::Usage;
+use batches::SyncBatch;
+use meta_changes::MetaChanges;
+pub(super) use meta_changes::MetaResponse;
 
 /// Time without results after which users with the policy `multi` are served unregistered.
 const OUTAGE_AFTER: Duration = Duration::from_secs(3);
@@ -30,7 +35,7 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
 pub(super) struct Socket {
     pub(super) user: Arc<str>,
     pub(super) fields: SocketFields,
-    pub(super) takes_calls: bool,
+    pub(super) usage: Usage,
     pub(super) topics: Vec<Arc<str>>,
     /// Revision of the latest grant, in any session.
     pub(super) since: Option<u64>,
@@ -85,6 +90,7 @@ pub(super) struct Session {
     pub(super) is_draining: bool,
     pub(super) topics: Topics,
     pub(super) members: Members,
+    pub(super) meta_changes: MetaChanges,
     pub(super) effects: Vec<Effect>,
     sockets: BTreeMap<Serial, Box<Socket>>,
     /// Start of the ids of all connections of this session.
@@ -100,7 +106,9 @@ pub(super) struct Session {
     /// Sockets of an earlier session without a grant in this one.
     ungranted: BTreeSet<Serial>,
     unsent: BTreeMap<Serial, Change>,
-    batch: Batch,
+    /// Lost names, each with the change that ends it.
+    finishing: BTreeMap<Serial, Change>,
+    batch: SyncBatch,
     /// Sockets that get `missed` after the next response.
     to_notify: BTreeSet<Serial>,
 }
@@ -144,9 +152,10 @@ impl Session {
             .is_some_and(|until| now < until + self.renew_every)
     }
 
-    /// Stops serving exclusive connections until the next response.
+    /// Stops serving exclusive connections until the next response, because the session is over.
     pub(super) fn lapse(&mut self) {
         self.serve_until = None;
+        self.lose_names();
     }
 
     /// Whether the directory has this socket, and the lease holds.
@@ -157,7 +166,8 @@ impl Session {
     /// Whether this process may write to a socket now.
     pub(super) fn serves(&self, serial: Serial, now: Moment) -> bool {
         self.socket(serial).is_some_and(|socket| {
-            socket.fields.policy == Policy::Multi || (socket.is_granted && self.has_lease(now))
+            let is_shared = socket.fields.policy == Policy::Multi && !socket.usage.is_name;
+            is_shared || (socket.is_granted && self.has_lease(now))
         })
     }
 
@@ -185,13 +195,13 @@ impl Session {
         serial: Serial,
         user: &str,
         fields: SocketFields,
-        takes_calls: bool,
+        usage: Usage,
         now: Moment,
     ) {
         let socket = Socket {
             user: user.into(),
             fields,
-            takes_calls,
+            usage,
             topics: Vec::new(),
             since: None,
             is_granted: false,
@@ -225,9 +235,15 @@ impl Session {
 
     /// Stops serving a socket, and tells the application to close it.
     pub(super) fn evict(&mut self, serial: Serial, closed: Closed, reason: Option<EndReason>) {
-        if self.remove(serial, reason) {
-            self.effects.push(Effect::Closed(serial, closed));
+        let is_owned_name = self.socket(serial).is_some_and(Socket::is_owned_name);
+        if !self.remove(serial, reason) {
+            return;
         }
+
+        if is_owned_name && let Some(unregister) = self.unsent.remove(&serial) {
+            self.finishing.insert(serial, unregister);
+        }
+        self.effects.push(Effect::Closed(serial, closed));
     }
 
     pub(super) fn evict_all(&mut self, closed: &Closed) {

@@ -74,7 +74,7 @@ impl Session {
     }
 
     /// Forgets the member rules. The directory must have no member of the current session.
-    pub(crate) fn forget_member_rules(&mut self) {
+    pub(super) fn forget_member_rules(&mut self) {
         if self.members.rules.version > 0 {
             self.topics.forget_members();
         }

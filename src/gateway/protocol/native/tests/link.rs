@@ -3,7 +3,8 @@
 use switchboard_directory::ConnectionId;
 use switchboard_runtime::net::framed::{FrameReader, encode};
 use switchboard_runtime::net::{self, ReadHalf, WriteHalf};
-use switchboard_wire::frames::{LinkAnswer, LinkRequest, STOP_NOTICE};
+use switchboard_wire::delivery::{BatchResults, DeliveryBatch};
+use switchboard_wire::frames::STOP_NOTICE;
 use switchboard_wire::peer::{Ack, FRAME_BYTES_MAX};
 use tokio::io::AsyncWriteExt;
 use tokio_util::sync::CancellationToken;
@@ -17,7 +18,6 @@ const HOUR_MS: u32 = 3_600_000;
 
 /// End of a link at the sender.
 struct Sender {
-    version: u8,
     reader: FrameReader<ReadHalf>,
     writer: WriteHalf,
     /// Signal that the gateway stops.
@@ -28,7 +28,11 @@ impl Sender {
     /// Sends frames in one write. Their ids count from 1.
     async fn send(&mut self, frames: &[&[Delivery]]) {
         let frame = |(id, deliveries): (u64, &&[Delivery])| {
-            encode(&LinkRequest::new(self.version, id, deliveries, None))
+            encode(&DeliveryBatch {
+                id,
+                deliveries: deliveries.iter().cloned().collect(),
+                ..DeliveryBatch::default()
+            })
         };
         let bytes: Vec<u8> = (1..)
             .zip(frames)
@@ -38,12 +42,12 @@ impl Sender {
     }
 
     async fn answered(&mut self) -> u64 {
-        self.reader.expect::<LinkAnswer>().await.unwrap().id()
+        self.reader.expect::<BatchResults>().await.unwrap().id
     }
 }
 
 /// Runs `talk` on a link to the gateway.
-async fn over_link(bench: &Bench, version: u8, talk: impl AsyncFnOnce(Sender)) {
+async fn over_link(bench: &Bench, talk: impl AsyncFnOnce(Sender)) {
     let listener = Listener::bind("127.0.0.1:0").await.unwrap();
     let (reader, writer) = net::connect(&listener.address().to_string())
         .await
@@ -56,13 +60,11 @@ async fn over_link(bench: &Bench, version: u8, talk: impl AsyncFnOnce(Sender)) {
         FrameReader::new(from, FRAME_BYTES_MAX),
         to,
         "a test",
-        version,
         &bench.deliveries,
         routes.claim(),
         &stop,
     );
     let talked = talk(Sender {
-        version,
         reader: FrameReader::new(reader, FRAME_BYTES_MAX),
         writer,
         stop: stop.clone(),
@@ -97,40 +99,38 @@ async fn subscriber(bench: &Bench, user: usize, topic: &str) -> RawClient {
 }
 
 #[tokio::test]
-async fn no_push_waits_for_a_broadcast_to_another_topic_unless_its_sender_relies_on_that() {
+async fn no_push_waits_for_a_broadcast_to_another_topic() {
     let bench = Bench::start(|_| {}).await;
     let (_alice, serial) = bench.welcomed("alice").await;
     let mut crowd =
         futures_util::future::join_all((0..200).map(|user| subscriber(&bench, user, "large")))
             .await;
-    for (version, expected) in [(14, [3, 4, 1, 2]), (13, [1, 2, 3, 4])] {
-        let [first, second] = ["a", "b"].map(|name| format!("{name}{version}"));
-        let named = delivery(&bench, "m-1", "1", Ack::None, serial);
-        let small = to_topic("small", &format!("c{version}"));
-        over_link(&bench, version, async |mut link| {
-            link.send(&[
-                &[to_topic("large", &first)],
-                &[to_topic("large", &second)],
-                &[named],
-                &[small],
-            ])
-            .await;
-            let mut answers = Vec::new();
-            for _ in 0..4 {
-                answers.push(link.answered().await);
-            }
-            assert_eq!(answers, expected, "{version}");
-        })
+    let [first, second] = ["a", "b"];
+    let named = delivery(&bench, "m-1", "1", Ack::None, serial);
+    let small = to_topic("small", "c");
+    over_link(&bench, async |mut link| {
+        link.send(&[
+            &[to_topic("large", first)],
+            &[to_topic("large", second)],
+            &[named],
+            &[small],
+        ])
         .await;
-        for client in &mut crowd {
-            assert_eq!(
-                [
-                    &client.expect("push").await["id"],
-                    &client.expect("push").await["id"]
-                ],
-                [&*first, &*second]
-            );
+        let mut answers = Vec::new();
+        for _ in 0..4 {
+            answers.push(link.answered().await);
         }
+        assert_eq!(answers, [3, 4, 1, 2]);
+    })
+    .await;
+    for client in &mut crowd {
+        assert_eq!(
+            [
+                &client.expect("push").await["id"],
+                &client.expect("push").await["id"]
+            ],
+            [first, second]
+        );
     }
 }
 
@@ -158,7 +158,7 @@ async fn no_push_waits_for_the_replica_of_another_one() {
     };
     let [same_frame, next_frame] =
         ["m-1", "m-2"].map(|id| delivery(&bench, id, "1", Ack::Written, serial));
-    over_link(&bench, 14, async |mut link| {
+    over_link(&bench, async |mut link| {
         link.send(&[&[early, same_frame], &[next_frame]]).await;
         assert_eq!(link.answered().await, 2);
         assert_eq!(
@@ -202,15 +202,13 @@ async fn many_frames_at_once_do_not_make_a_client_slow_that_reads() {
     let bench = Bench::start(|settings| settings.clients.outbox_messages_max = 256).await;
     let (mut alice, serial) = bench.welcomed("alice").await;
     let one = [delivery(&bench, "m-1", "1", Ack::None, serial)];
-    for version in [13, 14] {
-        over_link(&bench, version, async |mut link| {
-            link.send(&[&one[..]; 600]).await;
-            for _ in 0..600 {
-                alice.expect("push").await;
-            }
-        })
-        .await;
-    }
+    over_link(&bench, async |mut link| {
+        link.send(&[&one[..]; 600]).await;
+        for _ in 0..600 {
+            alice.expect("push").await;
+        }
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -220,7 +218,7 @@ async fn a_gateway_that_stops_answers_its_open_frames_and_carries_out_no_later_o
     let [open, late, next] = [("m-1", Ack::Client), ("m-2", Ack::None), ("m-3", Ack::None)]
         .map(|(id, ack)| [delivery(&bench, id, "1", ack, serial)]);
 
-    over_link(&bench, 16, async |mut link| {
+    over_link(&bench, async |mut link| {
         link.send(&[&open]).await;
         assert_eq!(alice.expect("push").await["id"], "m-1");
 
@@ -249,7 +247,6 @@ async fn the_end_of_a_link_cuts_no_broadcast_short() {
         .into_split();
     let (from, to) = listener.accept().await.0.into_split();
     let mut sender = Sender {
-        version: 14,
         reader: FrameReader::new(reader, FRAME_BYTES_MAX),
         writer,
         stop: CancellationToken::new(),
@@ -262,7 +259,6 @@ async fn the_end_of_a_link_cuts_no_broadcast_short() {
         FrameReader::new(from, FRAME_BYTES_MAX),
         to,
         "a test",
-        14,
         &bench.deliveries,
         Routes::default().claim(),
         &CancellationToken::new(),

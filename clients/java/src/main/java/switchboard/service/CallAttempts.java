@@ -20,9 +20,6 @@ final class CallAttempts extends Attempts<CallResult> {
     private static final Set<Integer> REFUSALS =
             Set.of(301, 302, 307, 308, 400, 401, 403, 404, 405, 407, 411, 413, 414, 415, 421, 431);
 
-    /** Start of the message with which all releases without calls answer these routes. */
-    private static final String NO_ROUTE = "there is no route";
-
     /** Further attempts that can mend a failure: none, one at each other process, or rounds. */
     private enum RetryScope { NONE, ELSEWHERE, LATER }
 
@@ -114,8 +111,6 @@ final class CallAttempts extends Attempts<CallResult> {
                     : new Refusal(reason, error, retryScopeOf(error));
         } else if (error.status() == 429) {
             return new Refusal(fallback, error, RetryScope.NONE);
-        } else if (error.code().equals("not_found") && error.getMessage().startsWith(NO_ROUTE)) {
-            return new Refusal("no_calls", error, RetryScope.ELSEWHERE);
         } else if (REFUSALS.contains(error.status())) {
             throw error;
         }
@@ -150,7 +145,6 @@ final class CallAttempts extends Attempts<CallResult> {
                 .reduce((earlier, later) -> later.error.status() == 0 && earlier.error.status() != 0 ? earlier : later)
                 .orElseThrow();
 
-        String hint = chosen.reason.equals("no_calls") ? "; the server knows no calls, so upgrade it" : "";
-        return new CallResult.NotSent(chosen.reason, chosen.error.reworded(chosen.error.code(), messages() + hint));
+        return new CallResult.NotSent(chosen.reason, chosen.error.reworded(chosen.error.code(), messages()));
     }
 }

@@ -35,23 +35,15 @@ final class Carriers implements SessionStream.Listener {
 
     private static final Set<Integer> KEY_REFUSALS = Set.of(401, 403);
 
-    private static final String TOO_OLD = "the gateway is too old for member rules";
-
     /** Session that the streams carry. */
     interface Owner {
-        /** False for a carrier that is too old for the session, while its lease lasts. */
-        boolean mayAttach(SessionStream stream);
-
-        /** False if the carrier has become too old for the session during its {@code attach}. */
-        boolean mayAdopt(SessionStream stream, JsonNode response);
-
         ObjectNode attachment(SessionStream stream);
 
         /** Whether the directory may still have the session. */
         boolean mayLive();
 
         /** A stream has become the current one. {@code sentAt} is the time of its request. */
-        void attached(SessionStream stream, JsonNode response, long sentAt);
+        void attached(JsonNode response, long sentAt);
 
         CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, int bytesMax);
 
@@ -263,20 +255,13 @@ final class Carriers implements SessionStream.Listener {
 
     private void attach(SessionStream stream) {
         attaching = stream;
-        if (!owner.mayAttach(stream)) {
-            stream.close(0, TOO_OLD);
-            return;
-        }
-
         long sentAt = Threads.now();
         stream.request("attach", owner.attachment(stream), (status, body) -> {
-            if (status != 200) {
-                stream.close(status, SessionStream.describe(status, body));
-            } else if (owner.mayAdopt(stream, body)) {
+            if (status == 200) {
                 adopt(stream);
-                owner.attached(stream, body, sentAt);
+                owner.attached(body, sentAt);
             } else {
-                stream.close(0, TOO_OLD);
+                stream.close(status, SessionStream.describe(status, body));
             }
         });
 

@@ -27,8 +27,8 @@ final class Changes {
      */
     record Change(Supplier<ObjectNode> operation, BooleanSupplier mustWait, Runnable onTaken,
             Consumer<JsonNode> onResult) {
-        Change(ObjectNode operation, Runnable onTaken, Consumer<JsonNode> onResult) {
-            this(() -> operation, () -> false, onTaken, onResult);
+        Change(ObjectNode operation, Consumer<JsonNode> onResult) {
+            this(() -> operation, () -> false, () -> { }, onResult);
         }
 
         /**
@@ -36,7 +36,7 @@ final class Changes {
          * late takeover can put both into one batch.
          */
         static Change leave(ObjectNode operation, Runnable withdraw) {
-            return new Change(operation, withdraw, result -> withdraw.run());
+            return new Change(() -> operation, () -> false, withdraw, result -> withdraw.run());
         }
     }
 

@@ -14,7 +14,7 @@ final class Description {
     static final String HEADER = "Switchboard-Server";
 
     /** Written by {@code deploy/package/versions}, because a shaded jar has another manifest. */
-    private static final String LIBRARY_VERSION = "0.6.0";
+    private static final String LIBRARY_VERSION = "0.7.0";
 
     private static final Path HOST_FILE = Path.of("/proc/sys/kernel/hostname");
 

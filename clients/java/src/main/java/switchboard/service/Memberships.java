@@ -16,9 +16,6 @@ import java.util.Set;
  * has them all. The directory learns only of the first subscribed socket of a user, and the last.
  */
 final class Memberships {
-    /** First version of the stream that takes members. */
-    static final int STREAM_VERSION = 2;
-
     /** Subscriptions to visit for each sync, after a change of the rules. */
     private static final int SLICE_VISITS = 5000;
 
@@ -69,8 +66,6 @@ final class Memberships {
     private Coverage coverage = new Coverage();
     /** Version of the latest queued report. */
     private long reported;
-    /** Whether a batch has taken a membership or a report. */
-    private boolean hasSent;
     /** Whether a retry has succeeded, so that more are due. */
     private boolean hasRoom;
 
@@ -82,10 +77,8 @@ final class Memberships {
         this.retryTimer = reactor.timer();
     }
 
-    /** Starts over, in a session that has sent nothing about members. */
-    void forget() {
-        holders.keySet().forEach(changes::drop);
-        changes.drop(REPORT);
+    /** Starts over in a new session, whose queue of changes is empty. */
+    void restart() {
         retryTimer.stop();
 
         holders.clear();
@@ -96,7 +89,6 @@ final class Memberships {
 
         coverage = new Coverage();
         reported = 0;
-        hasSent = false;
         hasRoom = false;
     }
 
@@ -114,11 +106,6 @@ final class Memberships {
     /** Whether the next sync is due even without changes. */
     boolean needsSync() {
         return needsRules() || !unvisited.isEmpty();
-    }
-
-    /** Whether a carrier is too old to continue this session. */
-    boolean outgrows(SessionStream stream) {
-        return hasSent && stream.version() < STREAM_VERSION;
     }
 
     /** Whether a new subscription may be confirmed. Rules that are still unknown may cover it. */
@@ -186,7 +173,7 @@ final class Memberships {
     }
 
     private void join(Key key, boolean isRetry) {
-        changes.toggle(key, new Changes.Change(key.operation("join_member"), this::noteSent, result -> {
+        changes.toggle(key, new Changes.Change(key.operation("join_member"), result -> {
             if (result.has("error")) {
                 refuse(key, SwitchboardException.of(0, result));
             } else {
@@ -194,10 +181,6 @@ final class Memberships {
                 hasRoom |= isRetry;
             }
         }));
-    }
-
-    private void noteSent() {
-        hasSent = true;
     }
 
     private void confirm(Key key) {
@@ -269,7 +252,7 @@ final class Memberships {
             reported = version;
             ObjectNode operation = Json.object().put("op", "members_reported").put("version", version);
             changes.drop(REPORT);
-            changes.toggle(REPORT, new Changes.Change(operation, this::noteSent, result -> { }));
+            changes.toggle(REPORT, new Changes.Change(operation, result -> { }));
         }
     }
 

@@ -3,44 +3,21 @@ package switchboard.service;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.util.List;
 
-/** Topics of a member rule that have members. */
-public final class RuleTopics {
-    private final String rule;
-    private final List<String> topics;
-    private final boolean complete;
-    private final List<String> unknown;
-    private final long revision;
-
-    RuleTopics(List<JsonNode> pages) {
-        rule = Json.text(pages.get(0), "rule");
-        topics = pages.stream().flatMap(page -> Json.texts(Json.required(page, "topics")).stream()).toList();
-        complete = pages.stream().allMatch(page -> page.path("complete").asBoolean());
-        unknown = pages.stream().flatMap(page -> Json.texts(page.path("unknown")).stream()).distinct().toList();
-        revision = pages.get(0).path("revision").asLong();
-    }
-
-    /** Name of the rule. */
-    public String rule() {
-        return rule;
-    }
-
-    /** Names of the topics, in order. */
-    public List<String> topics() {
-        return topics;
-    }
-
-    /** False if further topics may have members, as on the processes in {@link #unknown()}. */
-    public boolean complete() {
-        return complete;
-    }
-
-    /** Processes that have not reported their members. */
-    public List<String> unknown() {
-        return unknown;
-    }
-
-    /** Position after which a watch continues the list. */
-    public long revision() {
-        return revision;
+/**
+ * Topics of a member rule that have members, in order.
+ *
+ * @param complete false if further topics may have members, as on the processes in {@code unknown}
+ * @param unknown processes that have not reported their members
+ * @param revision position after which a watch continues the list
+ */
+public record RuleTopics(String rule, List<String> topics, boolean complete, List<String> unknown, long revision) {
+    static RuleTopics of(List<JsonNode> pages) {
+        JsonNode first = pages.get(0);
+        List<String> topics =
+                pages.stream().flatMap(page -> Json.texts(Json.required(page, "topics")).stream()).toList();
+        List<String> unknown =
+                pages.stream().flatMap(page -> Json.texts(page.path("unknown")).stream()).distinct().toList();
+        boolean complete = pages.stream().allMatch(page -> page.path("complete").asBoolean());
+        return new RuleTopics(Json.text(first, "rule"), topics, complete, unknown, first.path("revision").asLong());
     }
 }

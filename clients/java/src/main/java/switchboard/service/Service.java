@@ -163,14 +163,8 @@ public final class Service implements Sender, AutoCloseable {
 
     /** Lists all subscribers of a topic. Each page of 1,000 has its own deadline. */
     public CompletableFuture<Topic.Members> members(String topic) {
-        return subscribers(topic)
-                .thenApply(all -> new Topic.Members(List.copyOf(all.members()), List.copyOf(all.unknown())));
-    }
-
-    /** Like {@link #members}, with all fields of the list. */
-    public CompletableFuture<Subscribers> subscribers(String topic) {
         String path = "/v1/topics/" + Names.segment(topic) + "/members";
-        return pages(path, freshness.with("limit", PAGE), new ArrayList<>()).thenApply(Subscribers::new);
+        return pages(path, freshness.with("limit", PAGE), new ArrayList<>()).thenApply(Topic.Members::of);
     }
 
     /** Starts a watch of every change after the completion of the future. */
@@ -309,7 +303,7 @@ public final class Service implements Sender, AutoCloseable {
      */
     public CompletableFuture<RuleTopics> ruleTopics(String name) {
         String path = "/v1/member-rules/" + Names.segment(name) + "/topics";
-        return pages(path, Freshness.DEFAULT.with("limit", PAGE), new ArrayList<>()).thenApply(RuleTopics::new);
+        return pages(path, Freshness.DEFAULT.with("limit", PAGE), new ArrayList<>()).thenApply(RuleTopics::of);
     }
 
     /** Lists the subscriptions and memberships of a user. */

@@ -158,27 +158,15 @@ final class Session implements Carriers.Owner {
     }
 
     @Override
-    public boolean mayAttach(SessionStream stream) {
-        return !topics.memberships.outgrows(stream) || !sockets.hasLease();
-    }
-
-    @Override
-    public boolean mayAdopt(SessionStream stream, JsonNode response) {
-        return !topics.memberships.outgrows(stream) || !response.path("session").asText().equals(sockets.session());
-    }
-
-    @Override
     public ObjectNode attachment(SessionStream stream) {
-        ObjectNode body = identity.deepCopy().put("attachment", ++attachments);
-        // Without the ID, a new session replaces the one whose members could never leave.
-        if (sockets.session() != null && !topics.memberships.outgrows(stream)) {
+        ObjectNode body = identity.deepCopy()
+                .put("attachment", ++attachments)
+                .put("kinds", true)
+                // The JDK hides the own end of a WebSocket.
+                .put("socket", stream.endpoint.api.stream().getAuthority())
+                .put("reattach_ms", reattachMs);
+        if (sockets.session() != null) {
             body.put("session", sockets.session());
-        }
-
-        // A carrier refuses the fields of later versions. The JDK hides the own end of a WebSocket.
-        if (stream.version() >= 2) {
-            body.put("kinds", true);
-            body.put("socket", stream.endpoint.api.stream().getAuthority()).put("reattach_ms", reattachMs);
         }
         return body;
     }
@@ -189,7 +177,7 @@ final class Session implements Carriers.Owner {
     }
 
     @Override
-    public void attached(SessionStream stream, JsonNode response, long sentAt) {
+    public void attached(JsonNode response, long sentAt) {
         if (sockets.session() != null) {
             reconnects++;
         }
@@ -197,8 +185,6 @@ final class Session implements Carriers.Owner {
         String id = response.path("session").asText();
         if (!id.equals(sockets.session())) {
             restart(id);
-        } else if (stream.version() < Memberships.STREAM_VERSION) {
-            topics.memberships.forget();
         }
         renewed(response, sentAt);
         ready.complete(null);
@@ -358,8 +344,7 @@ final class Session implements Carriers.Owner {
         };
     }
 
-    private CompletableFuture<ObjectNode> deliver(JsonNode delivery, byte[] payload, Trace trace, int bytesMax) {
-        JsonNode body = delivery.has("kind") ? delivery : LegacyDeliveries.withKind(delivery);
+    private CompletableFuture<ObjectNode> deliver(JsonNode body, byte[] payload, Trace trace, int bytesMax) {
         boolean isCall = body.path("kind").asText().equals("call");
         return isCall ? calls.pass(body, trace, bytesMax) : deliveries.deliver(body, payload, trace, bytesMax);
     }
@@ -416,24 +401,24 @@ final class Session implements Carriers.Owner {
         });
 
         SessionStream stream = carriers.current();
-        ObjectNode body = Json.object().put("fenced", true);
         if (stream != null && !stream.isSilent()) {
-            stream.request("end", body, (status, response) -> {
+            stream.request("end", Json.object().put("fenced", true), (status, response) -> {
                 if (status == 204 || status == 410) {
                     finish();
                 } else {
-                    endByRequest(body);
+                    endByRequest();
                 }
             });
         } else if (sockets.session() != null) {
-            endByRequest(body);
+            endByRequest();
         } else {
             finish();
         }
     }
 
     /** Tries all gateways. The cluster would take a stream that merely closes for a crash. */
-    private void endByRequest(ObjectNode body) {
+    private void endByRequest() {
+        ObjectNode body = Json.object().put("nonce", identity.path("nonce").asText()).put("fenced", true);
         Cluster.Request request =
                 new Cluster.Request("DELETE", "/v1/sessions/" + sockets.session(), Json.write(body), true);
         new RepeatedRequest<>(cluster, request, CLOSING_MS, 0, (answer, lost) -> true, error -> false).start()

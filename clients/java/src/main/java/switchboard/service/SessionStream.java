@@ -62,7 +62,6 @@ final class SessionStream {
     private FrameWriter writer;
     private Limits limits;
     private String gateway;
-    private int version;
     private long requestId;
     private long read;
     private long acknowledged;
@@ -115,11 +114,6 @@ final class SessionStream {
     /** Name of the carrier. */
     String gateway() {
         return gateway;
-    }
-
-    /** Version of the protocol that the carrier speaks. */
-    int version() {
-        return version;
     }
 
     boolean isSilent() {
@@ -189,7 +183,6 @@ final class SessionStream {
     private void greet(JsonNode hello) {
         if (limits == null) {
             gateway = Json.text(hello, "gateway");
-            version = hello.path("version").asInt(1);
             limits = new Limits(hello.path("heartbeat_ms").asLong(), hello.path("frame_bytes_max").asInt(),
                     hello.path("pushes_max").asInt(), hello.path("push_bytes_max").asInt());
             watchSilence();

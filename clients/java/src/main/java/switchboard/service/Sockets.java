@@ -86,7 +86,7 @@ final class Sockets {
         if (reason != null) {
             operation.put("reason", reason.name().toLowerCase(Locale.ROOT));
         }
-        changes.toggle(socket.serial, new Changes.Change(operation, () -> { }, result -> { }));
+        changes.toggle(socket.serial, new Changes.Change(operation, result -> { }));
 
         onClosed.accept(socket);
         resume(socket);

@@ -145,12 +145,12 @@ final class Topics {
     /** Joins all topics in a new session. */
     void restart() {
         confirmed.clear();
-        memberships.forget();
+        memberships.restart();
         topics.keySet().forEach(this::announce);
     }
 
     private void announce(String topic) {
-        changes.toggle(topic, new Changes.Change(operation("join", topic), () -> { }, result -> settle(topic, result)));
+        changes.toggle(topic, new Changes.Change(operation("join", topic), result -> settle(topic, result)));
     }
 
     private void settle(String topic, JsonNode result) {

@@ -50,25 +50,18 @@ public final class Watch implements Iterable<WatchEvent>, AutoCloseable {
      * @throws SwitchboardException if the cluster refuses the watch
      */
     public WatchEvent next() throws InterruptedException {
-        Change change = nextChange();
-        return change == null ? null : change.event();
-    }
-
-    /** Like {@link #next}, with all fields of the event. */
-    public Change nextChange() throws InterruptedException {
         while (!isClosed()) {
-            Change change = read();
-            if (change == null || isClosed()) {
+            WatchEvent event = read();
+            if (event == null || isClosed()) {
                 continue;
             }
 
-            WatchEvent event = change.event();
             if (!event.mark().equals(mark)) {
                 mark = event.mark();
                 failures = 0;
             }
             if (!event.type().equals("progress")) {
-                return change;
+                return event;
             }
         }
         return null;
@@ -77,12 +70,7 @@ public final class Watch implements Iterable<WatchEvent>, AutoCloseable {
     /** Events of {@link #next}. An interrupt ends the loop, and the thread stays interrupted. */
     @Override
     public Iterator<WatchEvent> iterator() {
-        return untilClosed().map(Change::event).iterator();
-    }
-
-    /** Like {@link #iterator}, with all fields of the events. */
-    public Iterable<Change> changes() {
-        return () -> untilClosed().iterator();
+        return Stream.generate(this::nextUnlessInterrupted).takeWhile(Objects::nonNull).iterator();
     }
 
     /** Closes the connection, and ends the loop that reads this watch. */
@@ -97,13 +85,9 @@ public final class Watch implements Iterable<WatchEvent>, AutoCloseable {
         return closed.getCount() == 0;
     }
 
-    private Stream<Change> untilClosed() {
-        return Stream.generate(this::nextUnlessInterrupted).takeWhile(Objects::nonNull);
-    }
-
-    private Change nextUnlessInterrupted() {
+    private WatchEvent nextUnlessInterrupted() {
         try {
-            return nextChange();
+            return next();
         } catch (InterruptedException interrupt) {
             Thread.currentThread().interrupt();
             return null;
@@ -111,7 +95,7 @@ public final class Watch implements Iterable<WatchEvent>, AutoCloseable {
     }
 
     /** Next event or progress, or null after the loss of a stream. */
-    private Change read() throws InterruptedException {
+    private WatchEvent read() throws InterruptedException {
         Lines lines;
         try {
             lines = open().get();
@@ -149,13 +133,13 @@ public final class Watch implements Iterable<WatchEvent>, AutoCloseable {
         return stream;
     }
 
-    private Change parse(String line) {
+    private WatchEvent parse(String line) {
         if (log.hasLastingFault()) {
             log.recovery("a watch continues after " + mark);
         }
 
         try {
-            return Change.of(Json.read(line));
+            return WatchEvent.of(Json.read(line));
         } catch (IllegalArgumentException foreign) {
             dropStream();
             throw new SwitchboardException("bad_request", "a response that is not from Switchboard");
@@ -163,12 +147,12 @@ public final class Watch implements Iterable<WatchEvent>, AutoCloseable {
     }
 
     /** Event for a gap, or null for an outage. Throws any other failure. */
-    private Change recover(RuntimeException failure) {
+    private WatchEvent recover(RuntimeException failure) {
         if (!(failure instanceof SwitchboardException error)) {
             throw failure;
         }
         if (error.code().equals("compacted")) {
-            return Change.gap(error.body().path("oldest_revision").asLong());
+            return WatchEvent.gap(error.body().path("oldest_revision").asLong());
         }
         if (!error.isTransient()) {
             throw error;

@@ -4,17 +4,18 @@ import com.fasterxml.jackson.databind.JsonNode;
 import java.time.Instant;
 
 /**
- * Change in the directory, or a gap. Fields that its type lacks are null or 0. {@link Change} has
- * further ones.
+ * Change in the directory, or a gap. Fields that its type lacks are null or 0.
  *
  * @param type kind of the change, such as {@code user.online}, or {@code compacted} for a gap
  * @param mark position from which another watch can continue
  * @param n position in the revision
  * @param oldestRevision end of a gap
+ * @param cause in the {@code gateway.down} of a server: {@code closed}, {@code crashed},
+ *     {@code cut_off} or {@code key_revoked}
  */
 public record WatchEvent(String type, String mark, long revision, long n, Instant at, String user, String connection,
         String gateway, long epoch, long granted, String device, String reason, String topic, JsonNode meta,
-        long metaVersion, long oldestRevision) {
+        long metaVersion, long oldestRevision, String cause) {
     /** Type for a new member of a topic with a {@link MemberRule}. */
     public static final String MEMBER_JOINED = "member.joined";
 
@@ -49,6 +50,6 @@ public record WatchEvent(String type, String mark, long revision, long n, Instan
                 Json.time(line, "at"), Json.text(line, "user"), Json.text(line, "connection"),
                 Json.text(line, "gateway"), line.path("epoch").asLong(), line.path("granted").asLong(),
                 Json.text(line, "device"), Json.text(line, "reason"), Json.text(line, "topic"), line.get("meta"),
-                line.path("meta_version").asLong(), line.path("oldest_revision").asLong());
+                line.path("meta_version").asLong(), line.path("oldest_revision").asLong(), Json.text(line, "cause"));
     }
 }
