@@ -30,14 +30,17 @@ func TestRightsOfClientsAndMessageRules(t *testing.T) {
 		return socket
 	}
 
+	plain := s.connect(s.server(RegistrySettings{Settings: patient("http://" + gateway.API)}), RegisterOptions{}, "room:7")
 	socket := connect()
 	for topic, answer := range map[string]string{"room:7": "ok", "hall": "error"} {
 		s.ok(socket.WriteJSON(map[string]any{"type": "publish", "id": 1, "topic": topic}))
 		s.equal(next(socket).Type, answer)
 	}
-	// A logout spares the tokens of its own second.
-	issued := time.Now().Unix()
-	s.eventually("the next second begins", func() bool { return time.Now().Unix() > issued })
+
+	// A socket that is no PeerReceiver gets only the push of the service.
+	s.deliver(service, ToTopic("room:7"), Push{Event: "genuine"})
+	s.gets(plain, "genuine")
+
 	until := time.Now().Add(time.Hour).Truncate(time.Second).UTC()
 	logout := must(service.Logout(s.ctx, user, LogoutOptions{Until: until}))
 	s.equal([]any{logout.User, logout.Until}, []any{user, until})

@@ -84,6 +84,7 @@ func (r *Registry) streamClosed(s *stream, code int, cause error) {
 	if s == c.current && r.ctx.Err() == nil {
 		if code == closeKeyRevoked {
 			failure := errorf("unauthorized", "%s has ended the session for its key or its app: %v", s.name(), cause)
+			r.session.isKeyRefused = true
 			r.revokeLease(failure)
 			r.logOnce(Logger.Error, "revoked", "%s", failure.Message)
 		}
@@ -278,6 +279,7 @@ func (r *Registry) attach(s *stream, within time.Duration) (failure *Error) {
 		if failure == nil {
 			r.adopt(s, sent, answer)
 		} else {
+			r.noteRefusal(failure)
 			s.close(0, failure)
 		}
 		isAnswered = true
@@ -288,6 +290,13 @@ func (r *Registry) attach(s *stream, within time.Duration) (failure *Error) {
 		s.close(0, fmt.Errorf("no response to the attach within %v", within))
 	}
 	return failure
+}
+
+// noteRefusal takes the failure of a handshake or an attach, which can be nil.
+func (r *Registry) noteRefusal(failure *Error) {
+	if failure != nil && failure.refusesKey() {
+		r.session.isKeyRefused = true
+	}
 }
 
 func (r *Registry) attachRequest(s *stream) attachRequest {

@@ -12,10 +12,11 @@ import (
 // Each client has a write queue. The registry calls its methods, other than Close, one at a time
 // and in order, without a lock. A method can block, and then delays only this socket.
 //
-// A client can also be an [Asker], a [CallReceiver] and a [SubscriptionListener].
+// A client can also be an [Asker], a [CallReceiver], a [PeerReceiver] and a
+// [SubscriptionListener].
 type Client interface {
-	// Push writes a message. After an error the sender learns that the connection is gone. The
-	// context ends with the registration.
+	// Push writes a message of a service. After an error the sender learns that the connection is
+	// gone. The context ends with the registration.
 	Push(ctx context.Context, message Message) error
 	// Missed tells the client that it may have missed pushes, and should load its state again.
 	Missed()
@@ -40,6 +41,13 @@ type CallReceiver interface {
 	Call(ctx context.Context, call *IncomingCall) error
 }
 
+// PeerReceiver is a [Client] that gets the messages that clients of gateways publish. Other clients
+// get none of them.
+type PeerReceiver interface {
+	// Published is like Push, for a message whose Event and Data the client in From has chosen.
+	Published(ctx context.Context, message Message) error
+}
+
 // SubscriptionListener is a [Client] that learns of changes to its topics that your server has not
 // made itself.
 type SubscriptionListener interface {
@@ -52,7 +60,7 @@ type Message struct {
 	Event string `json:"event,omitempty"`
 	// Topic is the one through which the client gets the message, if any.
 	Topic string `json:"topic,omitempty"`
-	// From is the sender of a message that a client has published, and nil for a push of a service.
+	// From is the sender of a message for [PeerReceiver.Published], and otherwise nil.
 	From *Publisher `json:"from,omitempty"`
 	// Data is a JSON payload.
 	Data json.RawMessage `json:"data,omitempty"`

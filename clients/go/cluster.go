@@ -34,7 +34,8 @@ type Settings struct {
 	// APIs are the URLs of some gateways. An item can be several URLs with commas between them. A
 	// Service also takes directory nodes.
 	APIs []string
-	// Key is needed if the cluster has keys.
+	// Key is needed if the cluster has keys, and can be the content of its file. Without TLS it
+	// goes only to private addresses.
 	Key string
 	// App selects an app, if the key does not.
 	App string
@@ -70,7 +71,13 @@ func newCluster(settings Settings) (*cluster, *Error) {
 	if settings.Deadline < 0 || settings.Attempt < 0 {
 		return nil, errorf(CodeBadRequest, "Deadline, Attempt: negative")
 	}
-	if strings.IndexFunc(strings.TrimSpace(settings.Key)+settings.App, unicode.IsControl) >= 0 {
+
+	key, failure := keyIn(settings.Key)
+	if failure != nil {
+		return nil, failure
+	}
+	settings.Key = key
+	if strings.IndexFunc(key+settings.App, unicode.IsControl) >= 0 {
 		return nil, errorf(CodeBadRequest, "Key, App: a control character")
 	}
 

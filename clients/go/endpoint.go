@@ -50,7 +50,7 @@ func newEndpoint(address string, settings Settings, attempt time.Duration) (*end
 	}
 
 	header := http.Header{}
-	key := strings.TrimSpace(settings.Key)
+	key := settings.Key
 	if parsed.User != nil {
 		password, _ := parsed.User.Password()
 		credentials := base64.StdEncoding.EncodeToString([]byte(parsed.User.Username() + ":" + password))
@@ -65,8 +65,13 @@ func newEndpoint(address string, settings Settings, attempt time.Duration) (*end
 		header.Set("Switchboard-App", settings.App)
 	}
 
+	isPrivateOnly := parsed.Scheme == "http" && (key != "" || parsed.User != nil)
+	if isPrivateOnly && isPublic(parsed.Hostname()) {
+		return nil, errorf(CodeBadRequest, "APIs: %v", errExposure(parsed.Hostname()))
+	}
+
 	base := parsed.Scheme + "://" + parsed.Host + strings.TrimSuffix(parsed.EscapedPath(), "/")
-	e := &endpoint{base: base, header: header, host: newHost(settings)}
+	e := &endpoint{base: base, header: header, host: newHost(settings, isPrivateOnly)}
 	e.pool.Store(newTransport(settings.TLS, attempt))
 	return e, nil
 }

@@ -51,6 +51,8 @@ type Error struct {
 
 	refusal refusal
 	cause   error
+	// isForeign says that the response is not from Switchboard.
+	isForeign bool
 }
 
 func (e *Error) Error() string { return e.Code + ": " + e.Message }
@@ -60,6 +62,12 @@ func (e *Error) Unwrap() error { return e.cause }
 
 // isTransient reports whether another attempt, at this process or another, can succeed.
 func (e *Error) isTransient() bool { return e.Code == CodeUnavailable || e.Code == CodeUnknown }
+
+// refusesKey reports whether a response refuses the key or its app. A proxy may answer 404 during
+// an outage.
+func (e *Error) refusesKey() bool {
+	return e.Status == 401 || e.Status == 403 || (e.Status == 404 && !e.isForeign)
+}
 
 // HandlerError is a failure that a client has answered to a call.
 type HandlerError struct {
@@ -103,7 +111,8 @@ func errorOf(status int, body []byte, changes bool) *Error {
 	var parsed refusal
 	// A field of another type leaves the other fields intact, and any other text leaves no code.
 	_ = json.Unmarshal(body, &parsed)
-	if parsed.Error.Code == "" {
+	isForeign := parsed.Error.Code == ""
+	if isForeign {
 		message := fmt.Sprintf("status %d, not from Switchboard: %.*q", status, excerptMax, body)
 		parsed = refusal{Error: apiError{Code: foreignCode(status), Message: message}}
 	}
@@ -111,6 +120,7 @@ func errorOf(status int, body []byte, changes bool) *Error {
 	failure := parsed.asError(changes)
 	failure.Status = status
 	failure.Body = body
+	failure.isForeign = isForeign
 	return failure
 }
 

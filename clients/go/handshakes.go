@@ -32,6 +32,7 @@ func (r *Registry) beginHandshake(way *route, within time.Duration) *handshake {
 		defer r.mu.Unlock()
 		h.stream = s
 		h.failure = failure
+		r.noteRefusal(failure)
 		if h.isAbandoned {
 			h.abandon()
 		}

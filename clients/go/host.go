@@ -25,6 +25,8 @@ type host struct {
 	// resolver is nil if dialContext gets the name itself.
 	resolver    Resolver
 	dialContext func(ctx context.Context, network, address string) (net.Conn, error)
+	// isPrivateOnly says that requests have credentials, and no TLS.
+	isPrivateOnly bool
 
 	mu sync.Mutex
 	// addresses are those of the latest lookup: in random order, with the failed ones at the end.
@@ -37,8 +39,8 @@ type link struct {
 	address string
 }
 
-func newHost(settings Settings) *host {
-	h := &host{resolver: settings.Resolver, dialContext: settings.DialContext}
+func newHost(settings Settings, isPrivateOnly bool) *host {
+	h := &host{resolver: settings.Resolver, dialContext: settings.DialContext, isPrivateOnly: isPrivateOnly}
 	if h.dialContext == nil {
 		h.dialContext = (&net.Dialer{}).DialContext
 		if h.resolver == nil {
@@ -133,7 +135,7 @@ func (h *host) connect(ctx context.Context, addresses []string, port string, onD
 
 // dial is the goroutine for one address. It closes a connection that comes too late.
 func (h *host) dial(ctx context.Context, address string, index int, results chan<- dialResult) {
-	connection, err := h.dialContext(ctx, "tcp", address)
+	connection, err := h.open(ctx, address)
 
 	select {
 	case results <- dialResult{index, connection, err}:
@@ -142,6 +144,32 @@ func (h *host) dial(ctx context.Context, address string, index int, results chan
 			connection.Close()
 		}
 	}
+}
+
+// open dials an address that may get the credentials.
+func (h *host) open(ctx context.Context, address string) (net.Conn, error) {
+	if err := h.checkExposure(address); err != nil {
+		return nil, err
+	}
+	connection, err := h.dialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+
+	// A dialer of the application may have resolved the name itself.
+	if err := h.checkExposure(fmt.Sprint(connection.RemoteAddr())); err != nil {
+		connection.Close()
+		return nil, err
+	}
+	return connection, nil
+}
+
+func (h *host) checkExposure(hostAndPort string) error {
+	// The address of a tunnel can have any form.
+	if address, _, _ := net.SplitHostPort(hostAndPort); h.isPrivateOnly && isPublic(address) {
+		return errExposure(address)
+	}
+	return nil
 }
 
 // without returns a new list.

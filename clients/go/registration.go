@@ -196,7 +196,8 @@ func (reg *Registration) Unregister() {
 // It returns false if the registration or the context ends first.
 //
 // If the cluster decides nothing for 3 s, a user with the policy [Multi] is served unregistered,
-// and the client gets Missed after its registration.
+// and the client gets Missed after its registration. While the cluster refuses the key, a socket
+// that it has never granted waits.
 func (reg *Registration) MayServe(ctx context.Context) bool { return reg.wait(ctx, reg.beginServing) }
 
 // Registered waits like MayServe, but through any outage: it returns true only for a registered
@@ -351,6 +352,9 @@ func (reg *Registration) blockedStatus() status {
 
 // beginServing reports whether the application may serve the socket, and notes that it does.
 func (reg *Registration) beginServing() bool {
+	if reg.registry.session.isKeyRefused && reg.since == 0 {
+		return false
+	}
 	if reg.blockedStatus() != "" || !(reg.served || reg.registry.session.isOutage) {
 		return false
 	}

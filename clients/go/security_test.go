@@ -12,9 +12,9 @@ import (
 	"crypto/rsa"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/base64"
 	"encoding/json"
 	"encoding/pem"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -90,8 +90,8 @@ func TestAGatewayAcceptsTokensOfEachKindOfKey(t *testing.T) {
 	gateway, _ := s.ownCluster(s.TempDir(), "--client-token-hmac-secret-file="+s.writeFile(secret),
 		"--client-token-public-key-file="+strings.Join(files, ","), "--client-token-audience=chat")
 	service := s.serviceAt("http://" + gateway.API)
-	connects := func(token, query string) bool {
-		address := "ws://" + gateway.Clients + "/ws?token=" + token + query
+	connects := func(token string) bool {
+		address := "ws://" + gateway.Clients + "/ws?token=" + token
 		socket, _, err := (&websocket.Dialer{}).DialContext(s.ctx, address, nil)
 		if err != nil {
 			return false
@@ -107,19 +107,20 @@ func TestAGatewayAcceptsTokensOfEachKindOfKey(t *testing.T) {
 		signer = must(NewTokenSigner(settings))
 		user := unique("user")
 		token := must(signer.Connection(user, Rights{Device: "web", Meta: map[string]int{"level": 7}}))
-		s.eventually("the token connects", func() bool { return connects(token, "") })
+		s.eventually("the token connects", func() bool { return connects(token) })
 		connection := must(service.User(s.ctx, user)).Connections[0]
 		s.equal([]any{connection.Device, string(connection.Meta)}, []any{"web", `{"level":7}`})
 	}
-	guest := strings.Split(must(signer.Connection("guest", Rights{WithoutPresence: true})), ".")[1]
-	s.equal(strings.Contains(string(must(base64.RawURLEncoding.DecodeString(guest))), `"presence":false`), true)
-	s.equal(connects(must(signer.Connection("late", Rights{TTL: -time.Minute})), ""), false)
+	s.equal(connects(must(signer.Connection("late", Rights{TTL: -time.Minute}))), false)
 
-	token := must(signer.Subscription("alice", "room:*", 0))
-	s.eventually("the token opens its topic", func() bool { return connects(token, "&topics=room:*") })
-	s.equal(must(service.Topic(s.ctx, "room:*")).Connections > 0, true)
-	connects(token, "&topics=room:7")
-	s.equal(must(service.Topic(s.ctx, "room:7")).Connections, 0)
+	s.equal(connects(must(signer.Subscription("alice", "room:7", TopicRights{}))), false)
+
+	var app struct{ Secret string }
+	created := must(http.Post("http://"+gateway.API+"/v1/apps", "application/json", strings.NewReader(`{"id":"shop"}`)))
+	defer created.Body.Close()
+	s.ok(json.NewDecoder(created.Body).Decode(&app))
+	ofApp := must(NewTokenSigner(SignerSettings{Secret: []byte(app.Secret), App: "shop", Audience: "chat"}))
+	s.eventually("the token of an app connects", func() bool { return connects(must(ofApp.Connection("ann", Rights{}))) })
 
 	for word, settings := range map[string]SignerSettings{
 		"exactly one": {}, "32": {Secret: []byte("short")}, "PEM": {PrivateKey: secret},

@@ -55,6 +55,9 @@ type sessionState struct {
 	nextSync    *timer
 	outageTimer *timer
 	isOutage    bool
+	// isKeyRefused says that the latest answer of the cluster was a refusal of the key. Bans are
+	// then unknown, so only sockets with a grant are served.
+	isKeyRefused bool
 }
 
 // unregistration is a socket to unregister.
@@ -294,6 +297,7 @@ func (r *Registry) syncAnswered(open *openSync, raw response) {
 // renew applies the part that the responses to attach and sync have in common.
 func (r *Registry) renew(sent time.Time, answer syncResponse) {
 	s := &r.session
+	r.acceptKey()
 	s.answered = time.Now()
 	r.extendLease(sent.Add(fromMillis(answer.ServeMs)))
 	s.revision = answer.Revision
@@ -307,6 +311,17 @@ func (r *Registry) renew(sent time.Time, answer syncResponse) {
 
 	for _, request := range answer.Requests {
 		r.release(request)
+	}
+}
+
+// acceptKey restarts the time of an outage, or waiting sockets would be served before their
+// results.
+func (r *Registry) acceptKey() {
+	if s := &r.session; s.isKeyRefused {
+		s.isKeyRefused = false
+		s.isOutage = false
+		s.outageTimer.stop()
+		r.expectResults()
 	}
 }
 

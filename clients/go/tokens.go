@@ -21,6 +21,8 @@ import (
 const (
 	// secretBytesMin is the length of the shortest secret that a gateway accepts.
 	secretBytesMin = 32
+	// ttlMax is the longest lifetime that a gateway accepts.
+	ttlMax = 400 * 24 * time.Hour
 
 	defaultConnectionTTL   = time.Hour
 	defaultSubscriptionTTL = 5 * time.Minute
@@ -28,7 +30,8 @@ const (
 
 // SignerSettings have exactly one of Secret and PrivateKey.
 type SignerSettings struct {
-	// Secret is the one that the gateways share.
+	// Secret is that of the gateways or of the App. Text with a line break is the content of a
+	// secret file, whose first secret signs.
 	Secret []byte
 	// PrivateKey is an RSA, P-256, P-384 or Ed25519 key in PEM.
 	PrivateKey []byte
@@ -41,7 +44,7 @@ type SignerSettings struct {
 
 // Rights are the claims of a token with which a user connects.
 type Rights struct {
-	// TTL is the lifetime of the token: 1 hour by default.
+	// TTL is the lifetime of the token: 1 hour by default, and at most 400 days.
 	TTL time.Duration `json:"-"`
 	// Topics are those with which the connection starts.
 	Topics []string `json:"topics,omitempty"`
@@ -51,9 +54,11 @@ type Rights struct {
 	Publish []string `json:"publish,omitempty"`
 	// Follow has patterns of users whom the client can follow.
 	Follow []string `json:"follow,omitempty"`
-	// WithoutPresence keeps the client from seeing presence, and from setting a status.
-	WithoutPresence bool   `json:"-"`
-	Device          string `json:"device,omitempty"`
+	// Presence lets the client see the presence of all its topics, and set a status.
+	Presence bool `json:"-"`
+	// PresenceIn gives that right only for the topics that match these patterns.
+	PresenceIn []string `json:"-"`
+	Device     string   `json:"device,omitempty"`
 	// Meta is shown in lookups. Its JSON form is an object.
 	Meta   any    `json:"meta,omitempty"`
 	Policy Policy `json:"policy,omitempty"`
@@ -61,6 +66,14 @@ type Rights struct {
 	// Handover is "wait" or "immediate".
 	Handover string `json:"handover,omitempty"`
 	Max      uint32 `json:"max,omitempty"`
+}
+
+// TopicRights are the claims of a token for one topic.
+type TopicRights struct {
+	// TTL is the lifetime of the token: 5 minutes by default, and at most 400 days.
+	TTL time.Duration
+	// Presence lets the client see the presence of the topic.
+	Presence bool
 }
 
 // TokenSigner issues tokens. It needs no connection to the cluster.
@@ -79,7 +92,9 @@ type claims struct {
 	App      string  `json:"app,omitempty"`
 	Audience string  `json:"aud,omitempty"`
 	Issuer   string  `json:"iss,omitempty"`
-	Presence *bool   `json:"presence,omitempty"`
+	Topic    string  `json:"topic,omitempty"`
+	// PresenceClaim is true, patterns, or nil.
+	PresenceClaim any `json:"presence,omitempty"`
 	Rights
 }
 
@@ -103,16 +118,39 @@ func NewTokenSigner(settings SignerSettings) (*TokenSigner, error) {
 
 // Connection returns a token with which a user connects.
 func (s *TokenSigner) Connection(user string, rights Rights) (string, error) {
+	return s.token(user, "", rights)
+}
+
+// Subscription returns a token with which a connected user subscribes to exactly this topic. It
+// opens no connection.
+func (s *TokenSigner) Subscription(user, topic string, rights TopicRights) (string, error) {
+	// Without this claim, the token would open a connection.
+	if topic == "" {
+		return "", errorf(CodeBadRequest, "topic: empty")
+	}
+	return s.token(user, topic, Rights{TTL: orDefault(rights.TTL, defaultSubscriptionTTL), Presence: rights.Presence})
+}
+
+func (s *TokenSigner) token(user, topic string, rights Rights) (string, error) {
 	if failure := checkName("user", user, userBytesMax); failure != nil {
 		return "", failure
+	}
+	if rights.TTL > ttlMax {
+		return "", errorf(CodeBadRequest, "TTL: gateways accept at most 400 days; choose a shorter lifetime")
+	}
+	if rights.Presence && len(rights.PresenceIn) > 0 {
+		return "", errorf(CodeBadRequest, "Presence, PresenceIn: set at most one of them")
 	}
 
 	now := time.Now()
 	all := s.claims
 	all.Subject = user
 	all.Rights = rights
-	if rights.WithoutPresence {
-		all.Presence = new(bool)
+	all.Topic = topic
+	if rights.Presence {
+		all.PresenceClaim = true
+	} else if len(rights.PresenceIn) > 0 {
+		all.PresenceClaim = rights.PresenceIn
 	}
 	// Without iat, a gateway refuses every token of a user who was once logged out.
 	all.IssuedAt = float64(now.UnixMilli()) / 1000
@@ -131,16 +169,6 @@ func (s *TokenSigner) Connection(user string, rights Rights) (string, error) {
 	return signed + "." + base64.RawURLEncoding.EncodeToString(signature), nil
 }
 
-// Subscription returns a token with which a user subscribes to exactly this topic. A ttl of 0
-// means 5 minutes.
-func (s *TokenSigner) Subscription(user, topic string, ttl time.Duration) (string, error) {
-	pattern, err := EscapePattern(topic)
-	if err != nil {
-		return "", err
-	}
-	return s.Connection(user, Rights{TTL: orDefault(ttl, defaultSubscriptionTTL), Subscribe: []string{pattern}})
-}
-
 // EscapePattern returns the pattern that matches exactly this text. Use it for every name that goes
 // into a pattern.
 func EscapePattern(text string) (string, error) {
@@ -155,11 +183,12 @@ func signerOf(settings SignerSettings) (algorithm string, _ signFunc, _ *Error) 
 		return "", nil, errorf(CodeBadRequest, "Secret, PrivateKey: exactly one of them is needed")
 	}
 
-	if len(settings.Secret) >= secretBytesMin {
-		return "HS256", hmacSigner(append([]byte{}, settings.Secret...)), nil
-	}
 	if len(settings.Secret) > 0 {
-		return "", nil, errorf(CodeBadRequest, "Secret: at least %d bytes", secretBytesMin)
+		secrets, failure := secretsIn("Secret", string(settings.Secret), secretBytesMin)
+		if failure != nil {
+			return "", nil, failure
+		}
+		return "HS256", hmacSigner([]byte(secrets[0])), nil
 	}
 
 	switch key := parsePrivateKey(settings.PrivateKey).(type) {

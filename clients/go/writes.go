@@ -123,7 +123,7 @@ func (r *Registry) writeOnce(d *delivery, to target) (*write, receipt) {
 	}
 
 	w := &write{registration: reg, message: to.message, bytes: to.message.size(), key: key, fingerprint: d.fingerprint}
-	if _, canAsk := reg.client.(Asker); canAsk && d.Ack == AckClient {
+	if _, canAsk := reg.client.(Asker); canAsk && d.Ack == AckClient && d.From == nil {
 		w.ackDeadline = time.Now().Add(d.timeout())
 	}
 
@@ -201,6 +201,14 @@ func (w *write) begin() bool {
 
 func (w *write) run() error {
 	reg := w.registration
+	if w.message.From != nil {
+		if receiver, ok := reg.client.(PeerReceiver); ok {
+			return receiver.Published(reg.ctx, *w.message)
+		}
+		// A socket that takes no published messages misses nothing, so its write succeeds.
+		return nil
+	}
+
 	if w.ackDeadline.IsZero() {
 		return reg.client.Push(reg.ctx, *w.message)
 	}

@@ -1,4 +1,4 @@
-/** Decisions of the cluster about sockets: policies, kicks, bans, drains and apps. */
+/** Decisions of the cluster about sockets: policies, kicks, bans, logouts, drains and apps. */
 import assert from 'node:assert/strict';
 import { APP } from '../harness/testbed.js';
 import { eventually, later, show } from '../harness/time.js';
@@ -11,6 +11,9 @@ import { callThrough } from './calls.js';
 
 /** Close codes: by a service or a ban, by a policy, at two limits, for a drain, and in doubt. */
 export const CLOSE = { kicked: 4003, superseded: 4004, limit: 4105, slow: 4130, restart: 1012, tryAgain: 1013 };
+
+/** Close code after a logout. */
+const LOGGED_OUT = 4001;
 
 /** @param {Trial} trial */
 export async function newestWins(trial) {
@@ -77,6 +80,19 @@ export async function ban(trial) {
   await assertClosed(refused, [CLOSE.superseded, CLOSE.kicked], 'forbidden');
   assert(!refused.find('welcome'), 'a banned user gets welcome');
   await service.request('DELETE', `/v1/bans/${user}`, undefined, 404);
+  await trial.pushes.deliver(service, { user }, [await trial.connect('single', { user })]);
+}
+
+/** @param {Trial} trial */
+export async function logout(trial) {
+  const { service } = trial;
+  const client = await trial.connect('single');
+  const { user } = client;
+  await service.request('POST', `/v1/users/${user}/logout`, {});
+  await assertClosed(client, [LOGGED_OUT]);
+  await service.lists(user, []);
+
+  // The server itself decides whether the user has signed in again.
   await trial.pushes.deliver(service, { user }, [await trial.connect('single', { user })]);
 }
 

@@ -4,6 +4,7 @@ import * as calls from './calls.js';
 import * as carriers from './carriers.js';
 import * as control from './control.js';
 import * as delivery from './delivery.js';
+import * as keys from './keys.js';
 import * as ledger from './ledger.js';
 import * as losses from './losses.js';
 import * as members from './members.js';
@@ -43,6 +44,7 @@ export const STEADY = new Map([
   ['oldest-wins', control.oldestWins],
   ['kick', control.kick],
   ['ban', control.ban],
+  ['logout', control.logout],
   ['drain', control.drain],
   ['reasons', operators.reasons],
   ['description', operators.description],
@@ -52,7 +54,7 @@ export const STEADY = new Map([
   ['limits', mistakes.limits],
   ['pattern', mistakes.pattern],
   ['awkward-payloads', payloads.awkwardPayloads],
-  ['wrong-key', mistakes.wrongKey],
+  ['wrong-key', keys.wrongKey],
   ['apps', control.apps],
   ['members', members.firstAndLast],
   ['member-rules', members.lateAndRemovedRule],
@@ -78,6 +80,7 @@ export const MINORITY = new Map([
  */
 export const FAULTS = new Map([
   ['unreachable', mistakes.unreachableCluster],
+  ['refused-key', keys.refusedKey],
   ['status', monitoring.status],
   ['abandoned-socket', outages.abandonedSocket],
   ['restarted-balancer', outages.restartedBalancer],

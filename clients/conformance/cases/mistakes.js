@@ -1,7 +1,7 @@
 /** Mistakes of an application or its operator. Each has a clear message, and closes no socket. */
 import assert from 'node:assert/strict';
 import { PUSH_BYTES_MAX } from '../harness/cluster.js';
-import { APP, WRONG_KEY } from '../harness/testbed.js';
+import { APP } from '../harness/testbed.js';
 import { eventually, later, show } from '../harness/time.js';
 import { CLOSE, assertClosed } from './control.js';
 
@@ -11,7 +11,6 @@ import { CLOSE, assertClosed } from './control.js';
 const WORDS = {
   size: /large|limit|bytes|size/i,
   topic: /topic/i,
-  key: /\b401\b|unauthori[sz]ed|\bkey\b/i,
   outage: /reach|unavailable|attach|no gateway|(cannot|can't|could not|failed to) connect/i,
 };
 
@@ -69,20 +68,6 @@ export async function pattern(trial) {
   const lines = () => process.log.split('\n').filter((line) => line.includes('pattern'));
   await eventually('the log says that a topic is no pattern', () => lines().length > 0);
   assert.equal(lines().length, 1, `the log has ${show(lines())}`);
-}
-
-/** @param {Trial} trial */
-export async function wrongKey(trial) {
-  const server = await trial.testbed.server('misconfigured');
-  const [exclusive, client] = [trial.open(server, { policy: 'oldest_wins' }), trial.open(server)];
-  await client.welcome();
-  const lines = () => server.process.log.split('\n').filter((line) => WORDS.key.test(line));
-  await eventually(`the log has a line like ${WORDS.key}`, () => lines().length > 0);
-  assert((await client.succeed('serve')).may, 'a socket with the policy multi is not served');
-  assert(!exclusive.find('welcome'), 'an exclusive socket gets welcome without a session');
-  assert(lines().length <= LINES_MAX, `the log has ${lines().length} lines about the key`);
-  assert(!server.process.log.includes(WRONG_KEY), 'the log shows the key');
-  await trial.testbed.retire(['misconfigured']);
 }
 
 /** @param {Trial} trial */

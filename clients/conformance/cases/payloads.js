@@ -146,8 +146,8 @@ async function published(trial, publisher, client, topic, data) {
   publisher.publish(topic, event, data);
   publisher.publish(topic, next, '0');
 
-  await client.until(`gets the message after ${show(data)}`, () => client.find('push', next));
-  return client.find('push', event);
+  await client.until(`gets the message after ${show(data)}`, () => client.find('published', next));
+  return client.find('published', event);
 }
 
 /**

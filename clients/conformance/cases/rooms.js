@@ -67,7 +67,8 @@ export async function publishedByClient(trial) {
   for (const volatile of [false, true]) {
     const event = trial.name('published');
     publisher.publish(topic, event, '7', { volatile });
-    const frame = await client.until(`gets ${event}`, () => client.find('push', event));
+    const frame = await client.until(`gets ${event}`, () => client.find('published', event) ?? client.find('push', event));
+    assert.equal(frame.type, 'published', 'a message of a client reaches the handler for pushes of services');
     assert.deepEqual([frame.topic, frame.data, frame.from], [topic, 7, { user, connection }]);
   }
 }

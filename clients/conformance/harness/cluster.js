@@ -19,6 +19,7 @@ export const ENVIRONMENT = Object.fromEntries(
 
 const PORTS = { api: 7100, peer: 7200, clients: 8000 };
 const LEASE_MAX_MS = 60_000;
+const TOKEN_SECONDS = 3600;
 const NUMBERS = [1, 2, 3];
 
 /** @typedef {{ process: Process, api: string }} Member */
@@ -99,7 +100,8 @@ export class Cluster {
    * @param {object} claims
    */
   clientUrl(claims) {
-    const parts = [{ alg: 'HS256' }, claims].map((part) => Buffer.from(JSON.stringify(part)).toString('base64url'));
+    const payload = { exp: Math.ceil(Date.now() / 1000) + TOKEN_SECONDS, ...claims };
+    const parts = [{ alg: 'HS256' }, payload].map((part) => Buffer.from(JSON.stringify(part)).toString('base64url'));
     const signature = createHmac('sha256', this.#tokenSecret).update(parts.join('.')).digest('base64url');
     const { hostname } = new URL(this.gateway('gw-1').api);
     return `ws://${hostname}:${PORTS.clients}/ws?token=${[...parts, signature].join('.')}`;

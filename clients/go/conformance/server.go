@@ -133,6 +133,14 @@ func (c *client) greet(ctx context.Context) {
 }
 
 func (c *client) Push(ctx context.Context, message switchboard.Message) error {
+	return c.writeMessage(ctx, "push", message)
+}
+
+func (c *client) Published(ctx context.Context, message switchboard.Message) error {
+	return c.writeMessage(ctx, "published", message)
+}
+
+func (c *client) writeMessage(ctx context.Context, kind string, message switchboard.Message) error {
 	if c.isBlocked.Load() {
 		<-ctx.Done()
 		return ctx.Err()
@@ -141,7 +149,7 @@ func (c *client) Push(ctx context.Context, message switchboard.Message) error {
 	if message.Binary == nil {
 		event := orNull(message.Event)
 		topic := orNull(message.Topic)
-		push := frame{"type": "push", "event": event, "topic": topic, "from": message.From, "data": message.Data}
+		push := frame{"type": kind, "event": event, "topic": topic, "from": message.From, "data": message.Data}
 		return c.write(push.with(message.Trace))
 	}
 

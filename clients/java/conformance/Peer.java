@@ -221,6 +221,15 @@ final class Peer implements Client.WithCalls {
 
     @Override
     public boolean push(Message message) throws IOException {
+        return writeMessage("push", message);
+    }
+
+    @Override
+    public boolean published(Message message) throws IOException {
+        return writeMessage("published", message);
+    }
+
+    private boolean writeMessage(String type, Message message) throws IOException {
         if (isBlocked) {
             closed.join();
             return false;
@@ -229,7 +238,7 @@ final class Peer implements Client.WithCalls {
         if (message.isBinary()) {
             return wire.write(Wire.BINARY, message.bytes());
         }
-        return write(frame("push", message.trace()).put("event", message.event()).put("topic", message.topic())
+        return write(frame(type, message.trace()).put("event", message.event()).put("topic", message.topic())
                 .putPOJO("from", message.from())
                 .putRawValue("data", new RawValue(message.json())));
     }

@@ -1,5 +1,6 @@
 /** Addresses of one host name, in the order in which new connections try them. */
 import dns from 'node:dns';
+import { exposureMessage, isPublic } from './public-addresses.js';
 
 /**
  * Node itself goes on to the next address if it gets no connection. This order also leads past an
@@ -12,6 +13,12 @@ export class Addresses {
   pool = '';
   /** @type {dns.LookupAddress[]} */
   #order = [];
+  #isPrivateOnly;
+
+  /** @param {boolean} isPrivateOnly whether connections leave the public addresses out */
+  constructor(isPrivateOnly) {
+    this.#isPrivateOnly = isPrivateOnly;
+  }
 
   /** Number of addresses at the latest lookup; at least 1. */
   get count() {
@@ -25,7 +32,10 @@ export class Addresses {
   lookup = (name, options, done) => {
     dns.lookup(name, { ...options, all: true }, (error, found) => {
       if (error) return done(error, []);
-      this.#update(found);
+
+      const allowed = this.#isPrivateOnly ? found.filter(({ address }) => !isPublic(address)) : found;
+      if (allowed.length === 0 && found[0]) return done(new Error(exposureMessage(found[0].address)), []);
+      this.#update(allowed);
 
       const [first] = this.#order;
       if (options.all || !first) done(null, [...this.#order]);

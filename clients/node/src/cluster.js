@@ -5,6 +5,7 @@ import { roundOver } from './addresses.js';
 import { Endpoint } from './endpoint.js';
 import { SwitchboardError, isTransient } from './errors.js';
 import { Gatherer } from './gathering.js';
+import { keyIn } from './secret-file.js';
 
 /** First and longest pause after all processes have failed. */
 const PAUSE_MS = { first: 50, max: 2000 };
@@ -15,7 +16,8 @@ export const DEADLINE_MS = { call: 10_000, push: 20_000 };
 /**
  * @typedef {object} ClusterSettings
  * @property {string | readonly string[]} apis URLs of some processes: a list, or a text with commas
- * @property {string} [key] key, if the cluster has keys
+ * @property {string} [key] key, or the content of its file. Without TLS it goes only to private
+ *   addresses
  * @property {string} [app] app, if the key does not select one
  * @property {string | Buffer} [ca] certificate authorities in PEM, in place of the usual ones
  * @property {number} [deadlineMs] time for all attempts of a call; default 10,000, and 20,000 for
@@ -53,7 +55,7 @@ export class Cluster {
     const addresses = (typeof apis === 'string' ? apis.split(',') : apis).map((api) => api.trim()).filter(Boolean);
     if (addresses.length === 0) throw new TypeError('apis: at least one URL is needed');
 
-    this.#endpoints = addresses.map((address) => new Endpoint(address, ca));
+    this.#endpoints = addresses.map((address) => new Endpoint(address, ca, Boolean(key)));
     for (const endpoint of this.#endpoints) {
       this.#gatherers.set(endpoint, new Gatherer((request, withinMs) => this.send(endpoint, request, withinMs)));
     }
@@ -61,7 +63,7 @@ export class Cluster {
     this.#headers = {
       'Content-Type': 'application/json',
       // This header leaves `Authorization` to the credentials of a proxy in the URL.
-      ...(key ? { 'X-API-Key': key.trim() } : {}),
+      ...(key ? { 'X-API-Key': keyIn(key) } : {}),
       ...(app === undefined ? {} : { 'Switchboard-App': app }),
     };
     for (const [name, value] of Object.entries(this.#headers)) validateHeaderValue(name, value);

@@ -8,6 +8,7 @@ import { text } from 'node:stream/consumers';
 import { urlToHttpOptions } from 'node:url';
 import { Addresses } from './addresses.js';
 import { SwitchboardError, errorBody, errorOf } from './errors.js';
+import { exposureMessage, isPublic } from './public-addresses.js';
 
 /** Lifetime of an idle connection. Reusing one that the peer has dropped loses a response. */
 const IDLE_MS = 5000;
@@ -31,7 +32,6 @@ const SILENCE_MS = 20_000;
 
 /** HTTP API at one URL, with a pool of connections. */
 export class Endpoint {
-  addresses = new Addresses();
   #url;
   #origin;
   #prefix;
@@ -41,14 +41,25 @@ export class Endpoint {
   /**
    * @param {string} address
    * @param {string | Buffer | undefined} ca
+   * @param {boolean} hasKey
    */
-  constructor(address, ca) {
-    if (!/^https?:\/\//i.test(address)) throw new TypeError('apis: each begins with http:// or https://');
+  constructor(address, ca, hasKey) {
+    // The error of `URL` would show a password.
+    if (!/^https?:\/\//i.test(address) || !URL.canParse(address)) {
+      throw new TypeError('apis: each is a URL that begins with http:// or https://');
+    }
 
     this.#url = new URL(address);
     // With a URL, `https` of Node 18 ignores the option `path`.
     const { protocol, hostname, port, auth } = urlToHttpOptions(this.#url);
     this.#origin = { protocol, hostname, port, auth };
+
+    this.host = hostname ?? '';
+    /** Whether requests have credentials, and no TLS. */
+    this.isPrivateOnly = protocol === 'http:' && (hasKey || Boolean(auth));
+    // Node calls no `lookup` for an address.
+    if (this.isPrivateOnly && isPublic(this.host)) throw new TypeError(`apis: ${exposureMessage(this.host)}`);
+    this.addresses = new Addresses(this.isPrivateOnly);
 
     this.#prefix = this.#url.pathname.replace(/\/$/, '');
     this.#protocol = this.#url.protocol === 'https:' ? https : http;

@@ -15,6 +15,9 @@ const FOREIGN_CODES = new Map([
   [429, 'rate_limited'],
 ]);
 
+/** Bodies that stand for such a response. @type {WeakSet<object>} */
+const foreignBodies = new WeakSet();
+
 /** Failure of a request, or of the check of a signature. */
 export class SwitchboardError extends Error {
   /** @override */
@@ -91,7 +94,18 @@ export function errorBody(status, text) {
   // A proxy that answers 5xx may have passed the request on.
   const code = FOREIGN_CODES.get(status) ?? (status >= 500 ? 'timeout' : 'bad_request');
   const excerpt = JSON.stringify(text.slice(0, EXCERPT_MAX));
-  return { error: { code, message: `status ${status}, not from Switchboard: ${excerpt}` } };
+  const body = { error: { code, message: `status ${status}, not from Switchboard: ${excerpt}` } };
+  foreignBodies.add(body);
+  return body;
+}
+
+/**
+ * Whether a response refuses the key or its app. A proxy may answer 404 during an outage.
+ * @param {unknown} error
+ */
+export function refusesKey(error) {
+  if (!(error instanceof SwitchboardError)) return false;
+  return error.status === 401 || error.status === 403 || (error.status === 404 && !foreignBodies.has(error.body));
 }
 
 /**

@@ -48,7 +48,7 @@ export const NAMES = {
   watch: { known: ['after', 'types', 'user', 'prefix', 'topic', 'offlineAfterMs', 'signal'] },
   signer: { known: ['secret', 'privateKey', 'keyId', 'app', 'audience', 'issuer'], unsupported: ['ttlMs'] },
   rights: { known: ['ttlMs', 'topics', 'subscribe', 'publish', 'follow', 'presence', 'device', 'meta', ...POLICY, 'handover'] },
-  lifetime: { known: ['ttlMs'] },
+  topicRights: { known: ['ttlMs', 'presence'] },
   verifier: { known: ['toleranceMs'] },
   registry: { known: [...PROCESS, ...CALLBACKS, 'onMessage'], unsupported: DELIVERY },
   adapter: {

@@ -1,6 +1,7 @@
 /** Tokens for clients, as JWTs. */
 import { KeyObject, createHmac, createPrivateKey, createSecretKey, sign } from 'node:crypto';
 import { NAMES } from './options.js';
+import { secretsIn } from './secret-file.js';
 import { checkNames } from './spelling.js';
 import { userName, userNames } from './users.js';
 
@@ -8,6 +9,9 @@ import { userName, userNames } from './users.js';
 
 /** Shortest secret that a gateway accepts. */
 const SECRET_BYTES_MIN = 32;
+
+/** Longest lifetime that a gateway accepts: 400 days. */
+const TTL_MS_MAX = 400 * 86_400_000;
 
 /** Algorithms by the type or the curve of a key, each with its hash. */
 const ALGORITHMS = new Map([
@@ -20,7 +24,8 @@ const ALGORITHMS = new Map([
 
 /**
  * @typedef {object} SignerSettings
- * @property {string | Buffer} [secret] secret that the gateways share
+ * @property {string | Buffer} [secret] secret of the gateways or of the `app`. Text with a line
+ *   break is the content of a secret file, whose first secret signs
  * @property {string | Buffer | KeyObject} [privateKey] RSA, P-256, P-384 or Ed25519 key in PEM
  * @property {string} [keyId] `kid` of the key in a key set
  * @property {string} [app]
@@ -30,12 +35,13 @@ const ALGORITHMS = new Map([
 
 /**
  * @typedef {object} Rights
- * @property {number} [ttlMs] lifetime of the token; default 1 hour
+ * @property {number} [ttlMs] lifetime of the token; default 1 hour, at most 400 days
  * @property {readonly string[]} [topics] topics with which the connection starts
  * @property {readonly string[]} [subscribe] patterns of topics to which the client can subscribe
  * @property {readonly string[]} [publish] patterns of topics to which the client can publish
  * @property {readonly UserId[]} [follow] patterns of users whom the client can follow
- * @property {boolean} [presence] with false, the client neither sees presence nor sets a status
+ * @property {boolean | readonly string[]} [presence] patterns of topics whose presence the client
+ *   can see, or true for all its topics. Without it, the client sets no status either
  * @property {string} [device]
  * @property {Record<string, unknown>} [meta] metadata that lookups show
  * @property {'multi' | 'newest_wins' | 'oldest_wins'} [policy]
@@ -79,15 +85,20 @@ export class TokenSigner {
   }
 
   /**
-   * Token with which a connected user subscribes to exactly this topic.
+   * Token with which a connected user subscribes to exactly this topic. It opens no connection.
    * @param {UserId} user
    * @param {string} topic
-   * @param {{ ttlMs?: number }} [options] lifetime of the token; default 5 minutes
+   * @param {{ ttlMs?: number, presence?: boolean }} [options] lifetime of the token, by default 5
+   *   minutes, and whether the client can see the presence of the topic
    */
   subscription(user, topic, options = {}) {
-    checkRights(options, NAMES.lifetime);
-    const { ttlMs = 300_000 } = options;
-    return this.#sign(user, ttlMs, { subscribe: [escapePattern(topic)] });
+    checkRights(options, NAMES.topicRights);
+    const { ttlMs = 300_000, presence = false } = options;
+    if (typeof presence !== 'boolean') throw new TypeError('presence: true or false');
+    // Without this claim, the token would open a connection.
+    if (typeof topic !== 'string' || topic === '') throw new TypeError('topic: missing or empty');
+
+    return this.#sign(user, ttlMs, { topic, presence: presence || undefined });
   }
 
   /**
@@ -100,6 +111,7 @@ export class TokenSigner {
     const sub = Number.isSafeInteger(user) ? user : userName(user);
     // JSON writes other numbers as null.
     if (!Number.isFinite(ttlMs)) throw new TypeError('ttlMs: not a finite number');
+    if (ttlMs > TTL_MS_MAX) throw new TypeError('ttlMs: gateways accept at most 400 days; choose a shorter lifetime');
 
     const now = Date.now();
     // Without `iat`, a gateway refuses every token of a user who was once logged out.
@@ -140,8 +152,8 @@ function checkRights(rights, names) {
 function keyOf(secret, privateKey) {
   if (privateKey && !secret) return privateKey instanceof KeyObject ? privateKey : createPrivateKey(privateKey);
   if (privateKey || !secret) throw new TypeError('secret, privateKey: exactly one of them is needed');
-  if (Buffer.byteLength(secret) < SECRET_BYTES_MIN) throw new TypeError(`secret: at least ${SECRET_BYTES_MIN} bytes`);
-  return createSecretKey(Buffer.from(secret));
+  const [first] = secretsIn('secret', secret, SECRET_BYTES_MIN);
+  return createSecretKey(Buffer.from(first));
 }
 
 /** @param {object} part */

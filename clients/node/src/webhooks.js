@@ -3,6 +3,7 @@ import { createHmac, timingSafeEqual } from 'node:crypto';
 import { camelCased } from './encoding.js';
 import { SwitchboardError } from './errors.js';
 import { NAMES } from './options.js';
+import { secretsIn } from './secret-file.js';
 import { checkNames } from './spelling.js';
 
 /** Prefix of a secret in base64. Any other secret is the key itself. */
@@ -21,13 +22,14 @@ export class WebhookVerifier {
   #toleranceMs;
 
   /**
-   * @param {string | readonly string[]} secrets one secret, or several while they change
+   * @param {string | readonly string[]} secrets one secret, or several while they change. Text
+   *   with a line break is the content of a secret file
    * @param {{ toleranceMs?: number }} [options] maximum difference of the clocks; default 5 minutes
    */
   constructor(secrets, options = {}) {
     checkNames(options, NAMES.verifier);
     const { toleranceMs = 300_000 } = options;
-    this.#keys = (typeof secrets === 'string' ? [secrets] : secrets).map(keyOf);
+    this.#keys = [secrets].flat().flatMap((secret) => secretsIn('secrets', secret)).map(keyOf);
     if (this.#keys.length === 0 || this.#keys.some((key) => key.length === 0)) {
       throw new TypeError('secrets: missing or empty');
     }

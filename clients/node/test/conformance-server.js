@@ -61,6 +61,7 @@ function write(socket, type, message) {
 function clientOf(socket, answers) {
   return {
     push: (message) => blocks.get(socket) ?? write(socket, 'push', message),
+    published: (message) => write(socket, 'published', message),
     close: (code, reason) => socket.close(code, reason),
     missed: () => send(socket, { type: 'missed' }),
     async answerCall({ id, event, data, trace }, signal) {

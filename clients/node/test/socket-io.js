@@ -9,7 +9,8 @@ import { Service, TokenSigner } from 'switchboard-service';
 import { Emitter, createAdapter } from 'switchboard-service/socket.io';
 import { WebSocket } from 'ws';
 import { connect, openRelay, openServer } from './socket-io-testbed.js';
-import { LIMIT, PATIENCE_MS, apis, effort, eventually, range, service, untilOutcome } from './testbed.js';
+import { LIMIT, PATIENCE_MS, addClient, apis, effort, eventually } from './testbed.js';
+import { openRegistry, range, service, untilOutcome } from './testbed.js';
 
 /** @import { Server } from 'socket.io' */
 
@@ -268,6 +269,10 @@ test('a message that a client of a gateway publishes is dropped and reported', L
     const { io, url, log } = await openServer(t, { apis: `http://${api}` });
     const { got } = await connect(t, url, { rooms: ['t:room'] });
     await eventually(async () => assert.equal((await own.topic('t:room')).gateways.length, 1));
+    const { registry } = openRegistry(t, { apis: `http://${api}` });
+    const plain = addClient(registry, 'plain');
+    await registry.join(plain.registration, 't:room');
+    await eventually(async () => assert.equal((await own.topic('t:room')).gateways.length, 2));
     await own.pushToTopic('t:room', { event: 'news', data: 1 });
 
     const token = new TokenSigner({ secret }).connection('mallory', { publish: ['*'] });
@@ -278,6 +283,10 @@ test('a message that a client of a gateway publishes is dropped and reported', L
     await own.pushToTopic('t:room', { event: 'news', data: 2 });
     await got([['news', 1], ['news', 2]]);
     assert.equal(log.length, 1, log.join());
+
+    // A socket of a registry without `published` gets nothing either.
+    await eventually(() => assert.deepEqual(plain.data(), [1, 2]));
+    await registry.close();
     publisher.terminate();
     own.close();
     await io.close();

@@ -85,6 +85,9 @@ class Client:
             await self.websocket.wait_closed()
         return await self.write("push", message)
 
+    async def published(self, message: Message) -> bool:
+        return await self.write("published", message)
+
     async def close(self, code: int, reason: str) -> None:
         await self.websocket.close(code, reason)
 

@@ -9,14 +9,13 @@ import signal
 import socket
 import subprocess
 import tempfile
-import time
 import unittest
 from pathlib import Path
 from typing import Any
 
 import httpx
 from channels_kit import ChannelsTest, Socket
-from kit import PATIENCE, PATIENT, ClusterTest, eventually, unique
+from kit import PATIENCE, PATIENT, ClusterTest, Recorder, eventually, unique
 from socketio_kit import ManagerTest
 from websockets.asyncio.client import ClientConnection, connect
 
@@ -73,6 +72,16 @@ class TokenTest(ClusterTest):
         await self.service.push_to_topic(topic, "genuine", event="news", **PATIENT)
 
 
+class OwnServer(TokenTest):
+    async def test_a_socket_without_the_method_published_gets_no_published_message(self) -> None:
+        client = Recorder()
+        room = unique("room")
+        await self.connect(self.registry(self.api), client, room)
+        await self.publish(room)
+        await eventually(lambda: "genuine" in client.data)
+        self.assertEqual(client.data, ["genuine"])
+
+
 class SocketIo(TokenTest, ManagerTest):
     async def test_a_published_message_is_dropped_and_reported(self) -> None:
         app = self.app(self.api)
@@ -125,8 +134,5 @@ class Guide(TokenTest):
             self.assertEqual((await page.post("/orders", json={"total": "9.90"})).status_code, 200)
             push = await frame(client, "push")
             self.assertEqual([push["event"], push["data"]["total"]], ["order.created", "9.90"])
-            # A logout spares the tokens of its own second.
-            issued = int(time.time())
-            await eventually(lambda: int(time.time()) > issued)
             await page.post("/logout")
             self.assertEqual((await frame(client, "goodbye"))["code"], 4001)

@@ -1,14 +1,12 @@
 //! Integers as users, logouts, bans and message rules.
 
-use std::time::UNIX_EPOCH;
-
 use axum::http::Method;
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 
 use super::driver::{Driver, settings};
 use super::{assert_has, cached, patient};
-use crate::harness::{Cluster, Socket, eventually};
+use crate::harness::{Cluster, Socket};
 
 const SECRET: &str = "a secret of more than thirty-two bytes";
 
@@ -213,13 +211,6 @@ async fn logouts_bans_and_message_rules_take_effect() {
 async fn log_out(cluster: &Cluster, driver: &mut Driver, user: u64) {
     let token = driver.call("signer.connection", json!([user])).await;
     let mut socket = open(cluster, &token).await.unwrap();
-    // A logout spares the tokens of its own second.
-    let second = || UNIX_EPOCH.elapsed().unwrap().as_secs();
-    let issued = second();
-    eventually("the next second begins", async || {
-        (second() > issued).then_some(())
-    })
-    .await;
     let earlier = json!({ "issued_before": "2020-01-31T12:00:00.000Z", "until": LATER });
     assert_has(
         &driver

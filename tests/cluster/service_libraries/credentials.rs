@@ -22,6 +22,8 @@ const WRITE_KEYS: &str = "node -e \"for (const [name, type] of Object.entries({
         fs.writeFileSync(name + '.pem', publicKey.export({ type: 'spki', format: 'pem' }));
     }\"";
 
+const APP_SECRET: &str = "secret-of-the-shop-with-more-than-32-bytes";
+
 const KEY_TYPES: [&str; 4] = ["rsa", "P-256", "P-384", "ed25519"];
 
 async fn open(cluster: &Cluster, token: &Value) -> Option<Socket> {
@@ -124,7 +126,7 @@ async fn a_gateway_accepts_tokens_with_their_rights() {
 
 async fn use_rights(cluster: &Cluster, driver: &mut Driver) {
     let user = format!("Zoë/{}", driver.name);
-    let rights = json!({ "topics": ["in:{user}"], "subscribe": ["room:*"], "publish": ["room:7"], "presence": false, "device": "ios", "meta": { "plan": "pro" } });
+    let rights = json!({ "topics": ["in:{user}"], "subscribe": ["room:*"], "publish": ["room:7"], "device": "ios", "meta": { "plan": "pro" } });
     let mut socket = open(
         cluster,
         &driver
@@ -168,11 +170,9 @@ async fn use_rights(cluster: &Cluster, driver: &mut Driver) {
         );
     }
     assert!(may_subscribe(&mut socket, topic, Some(&token)).await);
-    assert_eq!(
-        driver
-            .refusal("signer.subscription", json!([user, "{user}"]), json!({}))
-            .await,
-        "argument"
+    assert!(
+        open(cluster, &token).await.is_none(),
+        "a token for one topic opens no connection"
     );
 }
 
@@ -199,7 +199,11 @@ async fn secured_cluster(authority: &Authority) -> Cluster {
     assert_eq!(
         cluster
             .http
-            .post(&cluster.node(1).api(), "/v1/apps", json!({ "id": "shop" }))
+            .post(
+                &cluster.node(1).api(),
+                "/v1/apps",
+                json!({ "id": "shop", "secret": APP_SECRET })
+            )
             .await
             .status,
         201
@@ -227,7 +231,7 @@ async fn a_service_needs_a_trusted_authority_and_a_key_and_stays_in_its_app() {
             .call_with(
                 "signer.new",
                 json!([]),
-                json!({ "secret": SECRET, "app": "shop" }),
+                json!({ "secret": APP_SECRET, "app": "shop" }),
             )
             .await;
         let token = driver.call("signer.connection", json!([user])).await;

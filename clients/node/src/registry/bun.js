@@ -1,4 +1,6 @@
 /** Differences of Bun that concern a registry. */
+import dns from 'node:dns/promises';
+import { exposureMessage, isPublic } from '../public-addresses.js';
 
 const { Bun } = /** @type {any} */ (globalThis);
 
@@ -7,18 +9,30 @@ const DEPTH_MAX = 4000;
 
 /**
  * Loads the client of `ws`. Bun puts its own in that place, which before 1.4.4 ignores `lookup`.
+ * @param {readonly import('../endpoint.js').Endpoint[]} endpoints that the client will dial
  * @returns {Promise<any>}
  */
-export async function loadWebSocket() {
+export async function loadWebSocket(endpoints) {
   if (Bun?.semver.satisfies(Bun.version, '<1.4.4')) {
     try {
       const path = require.resolve('ws/package.json').replace(/package\.json$/, 'wrapper.mjs');
       return (await import(/* webpackIgnore: true */ /* @vite-ignore */ path)).default;
     } catch {
       // A bundle has only the client of Bun.
+      await Promise.all(endpoints.filter(({ isPrivateOnly }) => isPrivateOnly).map(refusePublic));
     }
   }
   return (await import('ws')).default;
+}
+
+/**
+ * Throws if a client that ignores `lookup` might dial a public address.
+ * @param {{ host: string }} endpoint
+ */
+async function refusePublic({ host }) {
+  const found = await dns.lookup(host, { all: true }).catch(() => []);
+  const exposed = found.find(({ address }) => isPublic(address));
+  if (exposed) throw new Error(exposureMessage(exposed.address));
 }
 
 /**

@@ -20,7 +20,7 @@ const OVERDUE_MAX = { stuck: 1024, any: 16_384 };
  * @property {string} [event]
  * @property {string} [topic] topic through which the client gets the message
  * @property {{ user: string, connection: string }} [from] verified sender of a message that a
- *   client has published. A push of a service never has it
+ *   client has published. Only `published` gets such a message
  * @property {unknown} [data] any JSON value, or bytes in a `Buffer`
  * @property {Trace} [trace] trace context of the sender. The JSON of the message leaves it out
  */
@@ -28,8 +28,11 @@ const OVERDUE_MAX = { stuck: 1024, any: 16_384 };
 /**
  * Socket of your server.
  * @typedef {object} Client
- * @property {(message: Message) => boolean | Promise<boolean>} push writes a message; false if the
- *   socket is closed
+ * @property {(message: Message) => boolean | Promise<boolean>} push writes a message of a service;
+ *   false if the socket is closed
+ * @property {(message: Message) => boolean | Promise<boolean>} [published] writes a message that a
+ *   client of a gateway has published, with any `event` and `data`. Without this method the socket
+ *   gets no such message
  * @property {(code: number, reason: string) => void} close closes the socket
  * @property {() => void} missed tells the client that it may have missed pushes
  * @property {(message: Message, signal: AbortSignal) => Promise<unknown>} [ask] writes a message
@@ -51,8 +54,8 @@ const OVERDUE_MAX = { stuck: 1024, any: 16_384 };
 
 /**
  * @typedef {Receipt | Promise<Receipt>} Outcome
- * @typedef {{ serial: number, client: Pick<Client, 'push' | 'ask'>, writeStarts?: number[],
- *   writtenAt?: number }} Receiver
+ * @typedef {{ serial: number, client: Pick<Client, 'push' | 'published' | 'ask'>,
+ *   writeStarts?: number[], writtenAt?: number }} Receiver
  */
 
 /** @type {Record<'written' | 'gone' | 'timeout', Receipt>} */
@@ -114,8 +117,8 @@ export class Deliveries {
   #writeTo(receiver, message, signal) {
     const { client } = receiver;
     try {
-      const asked = signal && client.ask;
-      const result = asked ? asked.call(client, message, signal) : client.push(message);
+      const asked = signal && !message.from && client.ask;
+      const result = asked ? asked.call(client, message, signal) : handOver(client, message);
       if (!asked && typeof result === 'boolean') return receiptOf(result);
 
       const receipt = asked ? Promise.resolve(result).then(acknowledged) : this.#awaitWrite(receiver, result);
@@ -164,6 +167,16 @@ export function isSlow({ writeStarts, writtenAt = -Infinity }) {
   const overdueBefore = performance.now() - TIMEOUT_MS;
   const max = writtenAt < overdueBefore ? OVERDUE_MAX.stuck : OVERDUE_MAX.any;
   return (writeStarts[max - 1] ?? Infinity) < overdueBefore;
+}
+
+/**
+ * A socket that takes no published messages misses nothing, so its write succeeds.
+ * @param {Receiver['client']} client
+ * @param {Message} message
+ */
+function handOver(client, message) {
+  if (!message.from) return client.push(message);
+  return client.published ? client.published(message) : true;
 }
 
 /** @param {unknown} isWritten */

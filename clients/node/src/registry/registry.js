@@ -198,7 +198,8 @@ export class Registry {
    * may serve the user. Call this before you greet a client, and before you handle its messages.
    *
    * If the cluster decides nothing for 3 s, a user with the policy `multi` is served unregistered,
-   * and the client gets `missed` after its registration.
+   * and the client gets `missed` after its registration. While the cluster refuses the key, a
+   * socket that it has never granted waits.
    * @param {Registration} registration
    * @returns {Promise<boolean>} false if the socket is closed or refused, or the user is elsewhere
    */

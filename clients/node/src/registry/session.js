@@ -98,6 +98,8 @@ export class Session {
   #waiters = new Map();
   #registrations = 0;
   #droppedWrites = 0;
+  /** Whether the latest answer of the cluster was a refusal of the key. */
+  #isKeyRefused = false;
   #isClosed = false;
 
   /**
@@ -260,6 +262,8 @@ export class Session {
    * @param {Entry} entry
    */
   admit(entry) {
+    if (this.#isKeyRefused && entry.since === undefined && !entry.anonymous) return false;
+
     const mayServe = this.serves(entry) && (entry.served || this.isOutage);
     entry.served ||= mayServe;
     return mayServe;
@@ -351,6 +355,7 @@ export class Session {
    * @param {Batch} [batch] of the request; none for an `attach`
    */
   renew(answer, sentAt, batch) {
+    this.#acceptKey();
     this.#answeredAt = performance.now();
     this.#serveUntil = sentAt + answer.serve_ms;
     this.#renewEveryMs = answer.renew_every_ms;
@@ -379,6 +384,20 @@ export class Session {
   /** Whether the lease may still run. It outlasts the time of serving by one renewal. */
   get mayLive() {
     return this.#serveUntil > 0 && performance.now() < this.#serveUntil + this.#renewEveryMs;
+  }
+
+  /** Admits only sockets with a grant until the next response, because bans are unknown. */
+  refuseKey() {
+    this.#isKeyRefused = true;
+  }
+
+  /** Restarts the time of an outage, or waiting sockets would be served before their results. */
+  #acceptKey() {
+    if (!this.#isKeyRefused) return;
+
+    this.#isKeyRefused = false;
+    this.#endOutage();
+    this.expectResults();
   }
 
   /** Stops serving exclusive connections until the next response. */

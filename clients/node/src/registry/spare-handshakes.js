@@ -30,7 +30,7 @@ export class SpareHandshakes {
 
   /** @param {readonly Endpoint[]} endpoints */
   constructor(endpoints) {
-    this.#targets = endpoints.map((endpoint) => ({ endpoint, addresses: new Addresses() }));
+    this.#targets = endpoints.map((endpoint) => ({ endpoint, addresses: new Addresses(endpoint.isPrivateOnly) }));
   }
 
   /**

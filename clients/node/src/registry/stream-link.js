@@ -6,7 +6,7 @@ import { Addresses, roundOver } from '../addresses.js';
 import { backoff } from '../cluster.js';
 import { json } from '../encoding.js';
 import { describe } from '../endpoint.js';
-import { SwitchboardError, errorOf, isTransient } from '../errors.js';
+import { SwitchboardError, errorOf, isTransient, refusesKey } from '../errors.js';
 import { loadWebSocket } from './bun.js';
 import { setLoopTimeout } from './loop-timeout.js';
 import { answerQuery } from './queries.js';
@@ -35,11 +35,14 @@ const REQUEST_MS = 2000;
 /** Rounds after which the pause grows no further while the session may live: 0.4 s. */
 const EAGER_ROUNDS = 3;
 
+/** Close code of a carrier that no longer accepts the key or its app. */
+const KEY_REVOKED = 4401;
+
 /** Close codes of a carrier with which the session is over. */
-const SESSION_OVER = [4401, 4410];
+const SESSION_OVER = [KEY_REVOKED, 4410];
 
 /** Close codes that another carrier does not mend. */
-const LOGGED_CLOSE_CODES = [1008, 1009, 4401];
+const LOGGED_CLOSE_CODES = [1008, 1009, KEY_REVOKED];
 
 /**
  * @typedef {object} StreamParts
@@ -97,7 +100,7 @@ export class StreamLink {
     this.#identity = identity;
     this.#reattachMs = reattachMs;
     this.#options = { headers, ca, perMessageDeflate: false, skipUTF8Validation: true };
-    this.#targets = cluster.endpoints.map((endpoint) => ({ endpoint, addresses: new Addresses() }));
+    this.#targets = cluster.endpoints.map((endpoint) => ({ endpoint, addresses: new Addresses(endpoint.isPrivateOnly) }));
     this.#next = Math.floor(Math.random() * this.#targets.length);
     this.#pushes = new StreamPushes(log, cluster);
     this.#spares = new SpareHandshakes(cluster.endpoints);
@@ -249,7 +252,7 @@ export class StreamLink {
    */
   async #attempt(target) {
     // A program that uses no stream does not load the package, and a bundle of it needs no shim.
-    const WebSocket = await loadWebSocket();
+    const WebSocket = await loadWebSocket(this.#cluster.endpoints);
     if (!this.#needsCarrier) return;
 
     const open = (/** @type {StreamTarget} */ { endpoint, addresses }, withinMs = OPEN_MS) => {
@@ -257,6 +260,7 @@ export class StreamLink {
       const socket = new WebSocket(endpoint.urlOf('/v1/sessions:stream'), options);
       const stream = new SessionStream(socket, this.#handlers, withinMs);
       this.#streams.add(stream);
+      stream.opened.catch((error) => this.#noteRefusal(error));
       return stream;
     };
     const search = { open, isWanted: () => this.#needsCarrier, isUrgent: () => this.#isUrgent };
@@ -290,9 +294,15 @@ export class StreamLink {
 
       this.#next = this.#cluster.endpoints.indexOf(endpoint) + 1;
     } catch (error) {
+      this.#noteRefusal(error);
       stream.close();
       throw error;
     }
+  }
+
+  /** @param {unknown} error of a handshake or an `attach` */
+  #noteRefusal(error) {
+    if (refusesKey(error)) this.#session.refuseKey();
   }
 
   /**
@@ -357,6 +367,7 @@ export class StreamLink {
 
     const error = new Error(`${stream.hello.gateway} has closed the session stream with ${code}: ${reason}`);
     this.#session.health.cause = error;
+    if (code === KEY_REVOKED) this.#session.refuseKey();
     if (SESSION_OVER.includes(code)) this.#session.lapse();
     if (LOGGED_CLOSE_CODES.includes(code)) this.#log.fault(`close ${code}`, error);
 

@@ -218,14 +218,10 @@ export class Hub {
    * Reports a message that a client of a gateway has published. An event has no place for its
    * sender, so the receivers would take it for an emit of a server.
    * @param {import('../registry/deliveries.js').Message} push
-   * @returns {boolean} whether the push is such a message, which the caller must drop
    */
-  dropsPublished({ from, topic }) {
-    if (!from) return false;
-
-    const line = `the adapter drops messages that clients publish, such as one of ${from.user} to ${topic}`;
+  reportPublished({ from, topic }) {
+    const line = `the adapter drops messages that clients publish, such as one of ${from?.user} to ${topic}`;
     this.internals.log.refusal('published', new SwitchboardError('forbidden', line));
-    return true;
   }
 
   async #start() {
@@ -331,7 +327,7 @@ export class Hub {
   /** @param {import('../registry/deliveries.js').Message} push */
   #receive(push) {
     const { event, data } = push;
-    if (this.dropsPublished(push) || event !== EVENT) return;
+    if (event !== EVENT) return;
 
     if (Array.isArray(data)) {
       for (const message of data) this.#take(message);

@@ -185,10 +185,15 @@ export class Member {
    * @returns {boolean | Promise<boolean>}
    */
   push(message) {
-    if (this.#hub.dropsPublished(message)) return false;
     if (this.#isEarly) return this.#later().then(() => this.push(message));
     if (this.#hasEnded) return false;
     return this.#socket.emit(message.event || 'message', message.data);
+  }
+
+  /** @param {Message} message */
+  published(message) {
+    this.#hub.reportPublished(message);
+    return false;
   }
 
   /**

@@ -4,7 +4,7 @@ from . import _versions  # noqa: F401
 from ._access import Ban, BanResult, Logout
 from ._async_service import AsyncService
 from ._calls import CallError, CallNotSent, CallReply, CallResult, CallUnknown, Candidate
-from ._clients import AcknowledgingClient, Client, Message, Publisher, SubscribingClient
+from ._clients import AcknowledgingClient, Client, Message, PeerClient, Publisher, SubscribingClient
 from ._control import Disconnection, Subscription, SubscriptionRefusal
 from ._errors import HandlerError, SwitchboardError
 from ._events import (
@@ -71,6 +71,7 @@ __all__ = [
     "OccupancyChangeType",
     "Offline",
     "Owner",
+    "PeerClient",
     "Publisher",
     "PushResult",
     "Receipt",

@@ -8,13 +8,14 @@ import math
 import os
 import socket
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import Future
 from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
 from ._greenlets import start_thread
 from ._processes import Process
+from ._public_addresses import exposure_message, is_public
 
 CONNECT_MAX = 1.5
 """Time for a connection while other addresses remain, in seconds. It covers one lost SYN."""
@@ -31,9 +32,11 @@ class Address(NamedTuple):
 class Host:
     """Knowledge of one process about a name. All its threads share this without a lock."""
 
-    def __init__(self, name: str, port: int) -> None:
+    def __init__(self, name: str, port: int, is_private_only: bool) -> None:
         self.name = name
         self._port = port
+        self._is_private_only = is_private_only
+        """Whether lookups leave the public addresses out."""
         self._is_numeric = _is_numeric(name)
         self.addresses = [Address(name, port)] if self._is_numeric else []
         """Result of the latest lookup, in a random order that is stable in this process."""
@@ -73,7 +76,7 @@ class Host:
 
     def _resolve(self, lookup: Future[None]) -> None:
         try:
-            entries = socket.getaddrinfo(self.name, self._port, type=socket.SOCK_STREAM)
+            entries = self._allowed(socket.getaddrinfo(self.name, self._port, type=socket.SOCK_STREAM))
         except Exception as error:
             lookup.set_exception(error)
             return
@@ -86,10 +89,19 @@ class Host:
         self.addresses = sorted(is_fallback, key=lambda one: (is_fallback[one], hash(self._salt + repr(one).encode())))
         lookup.set_result(None)
 
+    def _allowed(self, entries: Sequence[Any]) -> Sequence[Any]:
+        if not self._is_private_only:
+            return entries
+
+        allowed = [entry for entry in entries if not is_public(entry[4][0])]
+        if entries and not allowed:
+            raise PermissionError(exposure_message(entries[0][4][0]))
+        return allowed
+
 
 @lru_cache(HOSTS_MAX)
-def host_of(name: str, port: int, _process: Process) -> Host:
-    return Host(name, port)
+def host_of(name: str, port: int, is_private_only: bool, _process: Process) -> Host:
+    return Host(name, port, is_private_only)
 
 
 class Attempt:

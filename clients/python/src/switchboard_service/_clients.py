@@ -20,7 +20,7 @@ _Origin = TypedDict("_Origin", {"from": Publisher}, total=False)
 
 
 class Message(_Origin, total=False):
-    """Push as the cluster sends it. Only a message that a client has published has `from`."""
+    """Push as the cluster sends it. Only a message for `published` has `from`."""
 
     event: str
     topic: str
@@ -33,7 +33,7 @@ class Client(Protocol):
     """Socket of your server."""
 
     async def push(self, message: Message, /) -> bool:
-        """Writes a message. Returns False if the socket is closed."""
+        """Writes a message of a service. Returns False if the socket is closed."""
 
     async def close(self, code: int, reason: str, /) -> None:
         """Closes the socket."""
@@ -48,6 +48,14 @@ class AcknowledgingClient(Client, Protocol):
 
     async def ask(self, message: Message, /) -> object:
         """Writes a message, and returns the reply when the client has acknowledged it."""
+
+
+class PeerClient(Client, Protocol):
+    """Socket that gets the messages that clients of gateways publish. Others get none of them."""
+
+    async def published(self, message: Message, /) -> bool:
+        """Writes a message whose `event` and `data` the client in `from` has chosen. Returns False
+        if the socket is closed."""
 
 
 class SubscribingClient(Client, Protocol):

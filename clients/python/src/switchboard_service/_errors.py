@@ -64,6 +64,12 @@ def is_transient(error: SwitchboardError) -> bool:
     return error.code in ("unavailable", "unknown")
 
 
+def refuses_key(error: SwitchboardError) -> bool:
+    """Whether the end of a stream refuses the key or its app. A proxy may answer 404 during an
+    outage, and its error has no body."""
+    return error.status in (401, 403, 4401) or (error.status == 404 and bool(error.body))
+
+
 def error_of(
     body: Json, changes: bool, status: int | None = None, retry_after: float | None = None
 ) -> SwitchboardError:

@@ -16,6 +16,8 @@ from ._encoding import Encoder, present
 from ._errors import SwitchboardError, is_transient
 from ._gathering import Item
 from ._processes import this_process
+from ._public_addresses import exposure_message, is_public
+from ._secret_file import key_in
 
 DEADLINE = 10.0
 """Default time for all attempts of a call, in seconds."""
@@ -78,6 +80,8 @@ class Endpoint:
     headers: Mapping[str, bytes] = field(repr=False)
     host: str
     port: int
+    is_private_only: bool
+    """Whether requests have credentials, and no TLS."""
 
     @staticmethod
     def parse(address: str, headers: Mapping[str, bytes]) -> "Endpoint":
@@ -89,10 +93,15 @@ class Endpoint:
             credentials = base64.b64encode(f"{url.username}:{url.password}".encode())
             headers = {**headers, "Authorization": b"Basic " + credentials}
 
+        host = url.raw_host.decode()
+        is_private_only = url.scheme == "http" and ("X-API-Key" in headers or "Authorization" in headers)
+        # An address has no lookup that would refuse it.
+        if is_private_only and is_public(host):
+            raise ValueError(f"apis: {exposure_message(host)}")
+
         plain = str(url.copy_with(username="", password="")).rstrip("/")
-        return Endpoint(
-            plain, headers, url.raw_host.decode(), DEFAULT_PORTS[url.scheme] if url.port is None else url.port
-        )
+        port = DEFAULT_PORTS[url.scheme] if url.port is None else url.port
+        return Endpoint(plain, headers, host, port, is_private_only)
 
     def request(self, call: Call[Any], attempt: Attempt) -> httpx.Request:
         headers = [(name.encode(), value) for name, value in {**self.headers, **call.headers}.items()]
@@ -117,7 +126,7 @@ class Cluster:
         encoder: Encoder | None = None,
     ) -> None:
         # `X-API-Key` leaves `Authorization` to the credentials of a proxy in the URL.
-        texts = {"Content-Type": "application/json", "X-API-Key": key.strip() if key else None, "Switchboard-App": app}
+        texts = {"Content-Type": "application/json", "X-API-Key": key_in(key) if key else None, "Switchboard-App": app}
         headers = {name: header_value(name, text) for name, text in present(texts).items()}
 
         addresses = map(str.strip, apis.split(",") if isinstance(apis, str) else apis)
@@ -181,7 +190,7 @@ class Round:
 
     def attempt(self, within: float, response: float | None = None) -> Attempt:
         endpoint = self.endpoint
-        host = host_of(endpoint.host, endpoint.port, this_process())
+        host = host_of(endpoint.host, endpoint.port, endpoint.is_private_only, this_process())
         self._attempt = Attempt(host, self._tried.setdefault(endpoint.url, set()), within, response)
         return self._attempt
 

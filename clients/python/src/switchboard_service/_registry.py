@@ -173,7 +173,8 @@ class Registry:
         messages. Returns False if the socket is closed or refused, or the user is elsewhere.
 
         If the cluster decides nothing for 3 s, a user with the policy `multi` is served
-        unregistered, and the client gets `missed` after its registration."""
+        unregistered, and the client gets `missed` after its registration. While the cluster refuses
+        the key, a socket that it has never granted waits."""
         return await self._until(registration, Session.may_serve)
 
     async def registered(self, registration: Registration) -> bool:

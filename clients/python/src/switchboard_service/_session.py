@@ -89,6 +89,8 @@ class Session:
         self._is_outage = False
         """Whether requests have had no results for `OUTAGE`."""
         self._outage_timer: asyncio.TimerHandle | None = None
+        self._is_key_refused = False
+        """Whether the latest answer of the cluster was a refusal of the key."""
 
         self._lock = threading.RLock()
         """Guard of `sockets` and `_unsent`, whose serials must grow."""
@@ -245,6 +247,9 @@ class Session:
     # Waits of the application
 
     def may_serve(self, registration: Registration) -> bool:
+        if self._is_key_refused and registration.since is None and not registration._is_guest:
+            return False
+
         may_serve = self.serves(registration) and (registration._served or self._is_outage)
         registration._served |= may_serve
         return may_serve
@@ -333,6 +338,7 @@ class Session:
     def renew(self, answer: Json, sent: float, request: Json | None = None) -> None:
         """Acts on the response to a `sync`, or without a `request` to an `attach`. The lease counts
         from `sent`. Raises the error of a batch that has no results."""
+        self._accept_key()
         self._answered = time.monotonic()
         self._serve_until = sent + answer["serve_ms"] / 1000
         self._renew_every = answer["renew_every_ms"] / 1000
@@ -367,6 +373,18 @@ class Session:
     def fence(self) -> None:
         """Stops serving exclusive users, because the session is over."""
         self._serve_until = 0
+
+    def refuse_key(self) -> None:
+        """Admits only sockets with a grant until the next response, because bans are unknown."""
+        self._is_key_refused = True
+
+    def _accept_key(self) -> None:
+        """Restarts the time of an outage, or waiting sockets would be served before their
+        results."""
+        if self._is_key_refused:
+            self._end_outage()
+            self.expect_results()
+            self._is_key_refused = False
 
     def note_recovery(self) -> None:
         if time.monotonic() < self._serve_until:

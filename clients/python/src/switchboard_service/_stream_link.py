@@ -15,7 +15,7 @@ from typing import Any
 from . import _queries
 from ._deliveries import Answer, Deliveries, immediate
 from ._encoding import Json, encode, present
-from ._errors import SwitchboardError
+from ._errors import SwitchboardError, refuses_key
 from ._failover import Call, Round
 from ._lost_pushes import LostPushes
 from ._reporting import cause_of, log
@@ -396,6 +396,7 @@ class StreamLink:
                 self._switch_to(stream)
             elif response:
                 refusals.append(response)
+                self._note_refusal(response)
             return True
 
         await in_time(_request(stream, "attach", request, settle), seconds)
@@ -421,6 +422,10 @@ class StreamLink:
         self._attached = asyncio.Future()
         self._session.sync_soon()
 
+    def _note_refusal(self, error: SwitchboardError) -> None:
+        if refuses_key(error):
+            self._session.refuse_key()
+
     def _close_before(self, stream: Stream) -> None:
         for earlier in list(itertools.takewhile(lambda one: one is not stream, self._streams)):
             earlier.close("a later stream has taken over")
@@ -428,6 +433,7 @@ class StreamLink:
     def _changed(self, stream: Stream) -> None:
         if stream.end:
             self._streams.pop(stream, None)
+            self._note_refusal(stream.end)
 
         if stream is not self._current:
             if stream.is_silent:

@@ -8,11 +8,15 @@ from typing import Any, Literal, NamedTuple
 import jwt
 
 from ._encoding import Encoder, Json, listed, plain, present
+from ._secret_file import secrets_in
 from ._users import UserId, user_name, user_names
 from ._versions import require
 
 SECRET_BYTES_MIN = 32
 """Shortest secret that a gateway accepts."""
+
+TTL_MAX = 400 * 86_400
+"""Longest lifetime that a gateway accepts: 400 days."""
 
 
 class _SigningKey(NamedTuple):
@@ -34,9 +38,10 @@ class TokenSigner:
         issuer: str | None = None,
         encoder: Encoder | None = None,
     ) -> None:
-        """Takes the `secret` that the gateways share, or a `private_key` in PEM: RSA, P-256, P-384
-        or Ed25519. `key_id` is its `kid` in a key set. `encoder` replaces values in `meta` that
-        JSON lacks."""
+        """Takes the `secret` of the gateways or of the `app`, or a `private_key` in PEM: RSA,
+        P-256, P-384 or Ed25519. A `secret` that is text with a line break is the content of a
+        secret file, whose first secret signs. `key_id` is the `kid` in a key set. `encoder`
+        replaces values in `meta` that JSON lacks."""
         require("PyJWT", getattr(jwt, "__version__", None), "2")
 
         self._algorithm, self._key = _signing_key(secret, private_key)
@@ -62,7 +67,7 @@ class TokenSigner:
         subscribe: Iterable[str] | None = None,
         publish: Iterable[str] | None = None,
         follow: Iterable[UserId] | None = None,
-        presence: bool | None = None,
+        presence: bool | Iterable[str] = False,
         device: str | None = None,
         meta: Mapping[str, object] | None = None,
         policy: Literal["multi", "newest_wins", "oldest_wins"] | None = None,
@@ -70,26 +75,37 @@ class TokenSigner:
         handover: Literal["wait", "immediate"] | None = None,
         max: int | None = None,  # noqa: A002
     ) -> str:
-        """Token with which a user connects for `ttl` seconds. The connection starts with `topics`.
-        `subscribe` and `publish` are patterns of topics, and `follow` has patterns of users. With
-        `presence=False`, the client neither sees presence nor sets a status."""
+        """Token with which a user connects for `ttl` seconds, at most 400 days. The connection
+        starts with `topics`. `subscribe`, `publish` and `presence` are patterns of topics, and
+        `follow` has patterns of users. `presence=True` covers all topics of the client. Without
+        `presence`, the client neither sees presence nor sets a status."""
         lists = {"topics": topics, "subscribe": subscribe, "publish": publish, "follow": user_names(follow)}
         rights = {claim: listed(names) for claim, names in lists.items()}
         limits = {"policy": policy, "per": per, "handover": handover, "max": max}
         metadata = None if meta is None else plain(dict(meta), self._encoder)
-        return self._sign(user, ttl, {"presence": presence, "device": device, "meta": metadata, **rights, **limits})
+        visible = (presence or None) if isinstance(presence, bool) else listed(presence)
+        return self._sign(user, ttl, {"presence": visible, "device": device, "meta": metadata, **rights, **limits})
 
-    def subscription(self, user: UserId, topic: str, *, ttl: float = 300) -> str:
-        """Token with which a connected user subscribes to exactly this topic."""
-        return self._sign(user, ttl, {"subscribe": [escape_pattern(topic)]})
+    def subscription(self, user: UserId, topic: str, *, ttl: float = 300, presence: bool = False) -> str:
+        """Token with which a connected user subscribes to exactly this topic, and with `presence`
+        sees who else is there. It opens no connection."""
+        if not isinstance(presence, bool):
+            raise TypeError("presence: True or False")
+        # Without this claim, the token would open a connection.
+        if not isinstance(topic, str) or not topic:
+            raise ValueError("topic: missing or empty")
+
+        return self._sign(user, ttl, {"topic": topic, "presence": presence or None})
 
     def _sign(self, user: UserId, ttl: float, rights: Json) -> str:
         if not (name := user_name(user)):
             raise ValueError("user: missing or empty")
+        if ttl > TTL_MAX:
+            raise ValueError("ttl: gateways accept at most 400 days; choose a shorter lifetime")
 
         subject = user if type(user) is int and user.bit_length() < 64 else name
         # Without `iat`, a gateway refuses every token of a user who was once logged out.
-        now = time.time()
+        now = math.floor(time.time() * 1000) / 1000
         claims = present({"sub": subject, "iat": now, "exp": math.ceil(now + ttl), **self._claims, **rights})
         return jwt.encode(claims, self._key, self._algorithm, self._header)
 
@@ -108,9 +124,7 @@ def _signing_key(secret: str | bytes | None, private_key: str | bytes | None) ->
 
     if private_key or not secret:
         raise ValueError("secret, private_key: exactly one of them is needed")
-    if len(_bytes(secret)) < SECRET_BYTES_MIN:
-        raise ValueError(f"secret: at least {SECRET_BYTES_MIN} bytes")
-    return _SigningKey("HS256", secret)
+    return _SigningKey("HS256", secrets_in("secret", secret, SECRET_BYTES_MIN)[0])
 
 
 def _private_key(pem: bytes) -> _SigningKey:

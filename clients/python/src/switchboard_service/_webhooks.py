@@ -10,6 +10,7 @@ from typing import Any, Protocol, cast
 from ._errors import SwitchboardError
 from ._events import AnyChange, Change, Compacted, event_of
 from ._reading import read_json
+from ._secret_file import secrets_in
 
 ENCODED_PREFIX = "whsec_"
 """Prefix of a secret in base64. Any other secret is the key itself."""
@@ -25,9 +26,10 @@ class WebhookVerifier:
     """Verifier of requests from Switchboard."""
 
     def __init__(self, secrets: str | Iterable[str], *, tolerance: float = 300) -> None:
-        """Takes one secret, or several while they change. `tolerance` is the maximum difference of
-        the clocks, in seconds."""
-        self._keys = [_key(secret) for secret in ([secrets] if isinstance(secrets, str) else secrets)]
+        """Takes one secret, or several while they change. Text with a line break is the content of
+        a secret file. `tolerance` is the maximum difference of the clocks, in seconds."""
+        texts = [secrets] if isinstance(secrets, str) else secrets
+        self._keys = [_key(secret.decode()) for text in texts for secret in secrets_in("secrets", text)]
         if not self._keys or not all(self._keys):
             raise ValueError("secrets: missing or empty")
         self._tolerance = tolerance

@@ -7,7 +7,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, NamedTuple, cast
 
-from ._clients import AcknowledgingClient, Message
+from ._clients import AcknowledgingClient, Message, PeerClient
 from ._encoding import Json, plain_payload
 from ._registrations import Registration
 from ._session import Session
@@ -131,6 +131,10 @@ class Writes:
         client = registration._client
         self._session.queued_writes += 1
         try:
+            if "from" in message:
+                # A socket that takes no published messages misses nothing, so its write succeeds.
+                is_written = not hasattr(client, "published") or await cast(PeerClient, client).published(message)
+                return {"status": "written" if is_written else "gone"}
             if push.get("ack") == "client" and hasattr(client, "ask"):
                 return await self._ask(cast(AcknowledgingClient, client), message, within)
             return {"status": "written" if await client.push(message) else "gone"}

@@ -8,6 +8,7 @@ import org.junit.jupiter.api.Test;
 import switchboard.service.Ban;
 import switchboard.service.Logout;
 import switchboard.service.MessageRule;
+import switchboard.service.Registry;
 import switchboard.service.Rights;
 import switchboard.service.Service;
 import switchboard.service.TokenSigner;
@@ -22,15 +23,21 @@ final class AccessTests extends Fixture {
         JsonNode gateway = ownCluster("--client-token-hmac-secret-key", SECRET);
         String api = "http://" + gateway.path("api").asText();
         Service service = service(api);
+        Registry registry = owned(settings(api).build());
+        Inbox plain = connect(registry, "plain", new Inbox());
+        equal(true, await(registry.join(plain.registration, "room:7")));
+        eventually("the directory has the topic", () -> await(service.members("room:7")).members().size() == 1);
+
         Browser browser = publisher(gateway);
         browser.send("{\"type\":\"publish\",\"id\":1,\"topic\":\"room:7\"}");
         equal("ok", browser.next("re", "1").path("type").asText());
         browser.send("{\"type\":\"publish\",\"id\":2,\"topic\":\"hall\"}");
         equal("forbidden", browser.next("re", "2").path("code").asText());
 
-        // A logout spares the tokens of its own second.
-        long issued = Instant.now().getEpochSecond();
-        eventually("the next second begins", () -> Instant.now().getEpochSecond() > issued);
+        // A socket without the method `published` gets only the push of the service.
+        await(service.pushToTopic("room:7", patient(7)));
+        equal("7", plain.next());
+
         Instant until = Instant.now().plusSeconds(3600).truncatedTo(ChronoUnit.SECONDS);
         Logout logout = await(service.logout(USER, null, until));
         equal(List.of(USER, until), List.of(logout.user(), logout.until()));

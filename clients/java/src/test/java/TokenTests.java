@@ -1,4 +1,8 @@
 import com.fasterxml.jackson.databind.JsonNode;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.Key;
@@ -34,7 +38,7 @@ final class TokenTests extends Fixture {
         String url = "ws://" + gateway.path("clients").asText() + "/ws?token=";
         Rights rights =
                 Rights.defaults().device("web").meta(Map.of("name", "Ü")).policy(Policy.newestWins().perDevice())
-                .withoutPresence().subscribe("team:" + TokenSigner.escapePattern("a*") + ":*");
+                .subscribe("team:" + TokenSigner.escapePattern("a*") + ":*");
         for (TokenSigner signer : signers) {
             String user = unique("ü");
             Browser browser =
@@ -53,6 +57,20 @@ final class TokenTests extends Fixture {
             browser.send("{\"type\":\"subscribe\",\"id\":3,\"topics\":[\"team:ab:7\"],\"token\":\"" + token + "\"}");
             equal("ok", browser.next("re", "3").path("type").asText());
         }
+    }
+
+    @Test
+    void anAppSignsWithItsOwnSecret() throws Exception {
+        JsonNode gateway = ownCluster("--client-token-hmac-secret-key", SECRET);
+        String api = "http://" + gateway.path("api").asText();
+        HttpRequest creation = HttpRequest.newBuilder(URI.create(api + "/v1/apps"))
+                .POST(HttpRequest.BodyPublishers.ofString("{\"id\":\"shop\"}")).build();
+        JsonNode app = json(HttpClient.newHttpClient().send(creation, HttpResponse.BodyHandlers.ofString()).body());
+        // After a linearizable read, the gateway has the app.
+        await(service(api).user("nobody"));
+
+        String token = TokenSigner.ofSecret(app.path("secret").asText()).app("shop").connection("ann");
+        owned(Browser.open("ws://" + gateway.path("clients").asText() + "/ws?token=" + token)).next("type", "welcome");
     }
 
     @Test

@@ -281,11 +281,14 @@ class Peer:
     async def push(self, message: Message) -> bool:
         event = message.get("event") or "message"
         data = message.get("data")
-        if self._relay.drops_published(message) or not self._takes(event):
+        if not self._takes(event):
             return False
 
         self._state.inbox.put(partial(self._emit, event, data), _size_of(data))
         return True
+
+    async def published(self, message: Message) -> bool:
+        return not self._relay.drops_published(message)
 
     async def ask(self, message: Message) -> object:
         return await self._call(message.get("event") or "message", message.get("data"))

@@ -27,8 +27,6 @@ class Member:
         self._on_close = on_close
 
     async def push(self, message: Message) -> bool:
-        if self._relay.drops_published(message):
-            return False
         if PUSH not in self._inbox.events:
             return False
 
@@ -39,6 +37,9 @@ class Member:
             "topic": message.get("topic"),
         }
         return self._inboxes.deliver(self._inbox.name, event)
+
+    async def published(self, message: Message) -> bool:
+        return not self._relay.drops_published(message)
 
     async def answer_call(self, call: IncomingCall) -> object:
         answer: Future[object] = Future()

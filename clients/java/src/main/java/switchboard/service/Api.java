@@ -1,6 +1,8 @@
 package switchboard.service;
 
+import java.net.InetAddress;
 import java.net.URI;
+import java.net.UnknownHostException;
 import java.nio.charset.StandardCharsets;
 import java.util.Base64;
 import java.util.HashMap;
@@ -30,7 +32,28 @@ record Api(String url, Map<String, String> headers) {
 
         String origin = uri.getScheme().toLowerCase(Locale.ROOT) + "://" + uri.getHost()
                 + (uri.getPort() < 0 ? "" : ":" + uri.getPort());
-        return new Api(origin + uri.getRawPath().replaceAll("/+$", ""), Map.copyOf(headers));
+        Api api = new Api(origin + uri.getRawPath().replaceAll("/+$", ""), Map.copyOf(headers));
+        if (api.isPrivateOnly() && !api.hasName()) {
+            refusePublic(api.host());
+        }
+        return api;
+    }
+
+    /** An address has no lookup that would refuse it later. */
+    private static void refusePublic(String host) {
+        try {
+            InetAddress address = InetAddress.getByName(host);
+            if (PublicAddresses.isPublic(address)) {
+                throw new IllegalArgumentException("apis: " + PublicAddresses.exposureMessage(address));
+            }
+        } catch (UnknownHostException malformed) {
+            throw new IllegalArgumentException("apis: " + host + " is no address", malformed);
+        }
+    }
+
+    /** Whether requests have credentials, and no TLS. */
+    boolean isPrivateOnly() {
+        return url.startsWith("http:") && headers.containsKey("Authorization");
     }
 
     /** The error leaves the address out, which may have a password. */

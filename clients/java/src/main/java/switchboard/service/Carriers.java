@@ -261,7 +261,7 @@ final class Carriers implements SessionStream.Listener {
                 adopt(stream);
                 owner.attached(body, sentAt);
             } else {
-                stream.close(status, SessionStream.describe(status, body));
+                stream.refuse(status, body, true);
             }
         });
 

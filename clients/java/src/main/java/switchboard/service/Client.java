@@ -12,8 +12,16 @@ import java.util.concurrent.CompletableFuture;
  * {@code IOException} says that the socket is closed, and is not logged.
  */
 public interface Client {
-    /** Writes a message. Returns false if the socket is closed. */
+    /** Writes a message of a service. Returns false if the socket is closed. */
     boolean push(Message message) throws IOException;
+
+    /**
+     * Like {@link #push}, for a message that a client of a gateway has published, with any event
+     * and data. By default the socket gets no such message.
+     */
+    default boolean published(Message message) throws IOException {
+        return true;
+    }
 
     /** Tells the client that it may have missed pushes, and should load its state again. */
     void missed() throws IOException;

@@ -34,9 +34,12 @@ public abstract class ClusterSettings<B> {
 
     abstract B self();
 
-    /** Key, if the cluster has keys. Null and an empty text mean none. */
+    /**
+     * Key, or the content of its file. Null and an empty text mean none. Without TLS, a key goes
+     * only to private addresses, and through no proxy of the JVM.
+     */
     public B key(String value) {
-        key = header("key", value);
+        key = header("key", SecretFile.key(value));
         return self();
     }
 

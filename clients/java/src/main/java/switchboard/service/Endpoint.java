@@ -33,6 +33,16 @@ final class Endpoint {
         this.newClient = () -> shared;
     }
 
+    /** Endpoint that dials nothing, and fails each exchange for this reason. */
+    Endpoint(Api api, String refusal) {
+        this.api = api;
+        this.label = api.url();
+        this.route = null;
+        this.newClient = () -> {
+            throw new UncheckedIOException(new ConnectException(refusal));
+        };
+    }
+
     Endpoint(Api api, InetAddress address, HttpClient.Builder settings) {
         this.api = api;
         this.label = api.url() + " at " + address.getHostAddress();

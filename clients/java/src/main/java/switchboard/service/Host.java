@@ -39,9 +39,11 @@ final class Host {
     Host(Api api, HttpClients clients) {
         this.api = api;
         this.clients = clients;
-        this.byName = new Endpoint(api, clients.shared);
+        this.byName = new Endpoint(api, clients.byName(api));
         this.resolver = api.hasName() ? new Resolver(api.host()) : null;
-        this.endpoints = List.of(byName);
+
+        boolean needsLookup = api.isPrivateOnly() && api.hasName();
+        this.endpoints = List.of(needsLookup ? new Endpoint(api, "the host name is unknown") : byName);
     }
 
     /** Endpoints in a random order that stays. Without any address, one reports the cause. */
@@ -52,7 +54,8 @@ final class Host {
     /** Completes when the endpoints are recent enough for a request, which is usually at once. */
     synchronized CompletableFuture<Void> recent() {
         long ageMs = Threads.now() - lookedUpAt;
-        if (!hasLookedUp || ageMs > STALE_MS && endpoints.get(0) != byName) {
+        boolean needsAddresses = api.isPrivateOnly() || endpoints.get(0) != byName;
+        if (!hasLookedUp || ageMs > STALE_MS && needsAddresses) {
             return refresh(false);
         }
 
@@ -77,7 +80,7 @@ final class Host {
 
     private void lookUp(boolean distrustsCache, CompletableFuture<Void> done) {
         try {
-            if (hasProxy()) {
+            if (!api.isPrivateOnly() && hasProxy()) {
                 endpoints = List.of(byName);
             } else {
                 adopt(resolver.resolve(distrustsCache));
@@ -108,6 +111,14 @@ final class Host {
         // The family that the JVM prefers comes first, because the other one often has no route.
         Class<?> family = answer.all().get(0).getClass();
         List<InetAddress> addresses = new ArrayList<>(answer.all());
+        if (api.isPrivateOnly()) {
+            addresses.removeIf(PublicAddresses::isPublic);
+        }
+        if (addresses.isEmpty()) {
+            endpoints = List.of(new Endpoint(api, PublicAddresses.exposureMessage(answer.all().get(0))));
+            return;
+        }
+
         addresses.sort(Comparator.comparing((InetAddress address) -> !family.isInstance(address))
                 .thenComparingLong(address -> new SplittableRandom(seed + address.hashCode()).nextLong()));
 

@@ -9,21 +9,35 @@ final class HttpClients {
     /** Least share of the deadline for a connection. It allows for one lost SYN. */
     private static final long CONNECT_MS_MIN = 2000;
 
-    /** Client that finds addresses itself. */
-    final HttpClient shared;
     /** Maximum wait for DNS. It leaves most of the deadline to the other hosts. */
     final long lookupMs;
 
     private final SSLContext sslContext;
     private final long attemptMs;
     private final long deadlineMs;
+    private HttpClient shared;
+    private HttpClient direct;
 
     HttpClients(ClusterSettings<?> settings) {
         sslContext = settings.sslContext;
         attemptMs = settings.attemptMs;
         deadlineMs = settings.deadlineMs;
         lookupMs = Math.min(attemptMs, deadlineMs) / 4;
-        shared = builder(attemptMs).build();
+    }
+
+    /** Client that finds addresses itself. Credentials without TLS pass through no proxy. */
+    HttpClient byName(Api api) {
+        if (api.isPrivateOnly()) {
+            if (direct == null) {
+                direct = builder(attemptMs).proxy(HttpClient.Builder.NO_PROXY).build();
+            }
+            return direct;
+        }
+
+        if (shared == null) {
+            shared = builder(attemptMs).build();
+        }
+        return shared;
     }
 
     /** Settings for one of this many addresses of a name, which share the deadline. */

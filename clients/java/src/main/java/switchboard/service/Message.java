@@ -37,7 +37,7 @@ public final class Message {
         return topic;
     }
 
-    /** Sender of a message that a client has published, or null for a push of a service. */
+    /** Sender of a message for {@link Client#published}, and otherwise null. */
     public Publisher from() {
         return from;
     }

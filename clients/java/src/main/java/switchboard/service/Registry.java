@@ -204,7 +204,8 @@ public final class Registry implements Sender, AutoCloseable {
      * before you greet a client, and before you handle each of its messages.
      *
      * <p>If the cluster decides nothing for 3 s, a user with the policy {@code multi} is served
-     * unregistered, and the client gets {@code missed} after its registration.
+     * unregistered, and the client gets {@code missed} after its registration. While the cluster
+     * refuses the key, a socket that it has never granted waits.
      *
      * @return false if the socket is closed or refused, or the user is elsewhere
      */

@@ -8,6 +8,9 @@ import java.util.Objects;
 
 /** Claims of a token for a client. Immutable: each option returns a copy. */
 public final class Rights {
+    /** Longest lifetime that a gateway accepts. */
+    private static final Duration TTL_MAX = Duration.ofDays(400);
+
     final ObjectNode claims;
     final Duration ttl;
     final Policy policy;
@@ -23,9 +26,12 @@ public final class Rights {
         return new Rights(Json.object(), Duration.ofHours(1), null);
     }
 
-    /** Lifetime of the token. */
+    /** Lifetime of the token, at most 400 days. */
     public Rights ttl(Duration time) {
-        return new Rights(claims, Objects.requireNonNull(time, "ttl"), policy);
+        if (Objects.requireNonNull(time, "ttl").compareTo(TTL_MAX) > 0) {
+            throw new IllegalArgumentException("ttl: gateways accept at most 400 days; choose a shorter lifetime");
+        }
+        return new Rights(claims, time, policy);
     }
 
     /** Topics with which the connection starts. */
@@ -48,9 +54,14 @@ public final class Rights {
         return with("follow", List.of(patterns));
     }
 
-    /** Keeps the client from seeing presence, and from setting a status. */
-    public Rights withoutPresence() {
-        return with("presence", false);
+    /** Lets the client see the presence of all its topics, and set a status. */
+    public Rights presence() {
+        return with("presence", true);
+    }
+
+    /** Like {@link #presence}, for the topics that match these patterns. */
+    public Rights presenceIn(String... patterns) {
+        return with("presence", List.of(patterns));
     }
 
     /** Device, in place of the one that the client names. */
@@ -68,7 +79,7 @@ public final class Rights {
         return new Rights(claims, ttl, Objects.requireNonNull(value, "policy"));
     }
 
-    private Rights with(String name, Object value) {
+    Rights with(String name, Object value) {
         return new Rights(Json.with(claims, name, value), ttl, policy);
     }
 }

@@ -270,6 +270,7 @@ final class Session implements Carriers.Owner {
     }
 
     private void renewed(JsonNode response, long sentAt) {
+        acceptKey();
         renewedAt = sentAt;
         sockets.answered();
         topics.memberships.noteRules(response.path("member_rules"));
@@ -284,6 +285,16 @@ final class Session implements Carriers.Owner {
         }
 
         sockets.resume();
+    }
+
+    /** Restarts the time of an outage, or waiting sockets would be served before their results. */
+    private void acceptKey() {
+        if (sockets.isKeyRefused()) {
+            sockets.setKeyRefused(false);
+            sockets.setOutage(false);
+            outage.stop();
+            expectResults();
+        }
     }
 
     private void succeeded(SessionStream stream, long renewEveryMs) {
@@ -351,6 +362,9 @@ final class Session implements Carriers.Owner {
 
     @Override
     public void closed(SessionStream stream, int code, String reason) {
+        if (code == CODE_KEY_REVOKED || stream.isKeyRefused) {
+            sockets.setKeyRefused(true);
+        }
         if (code == CODE_KEY_REVOKED) {
             String cause = "the cluster has ended the session: " + reason;
             loseLease(cause);

@@ -50,6 +50,8 @@ final class SessionStream {
     boolean isMoving;
     /** Whether the session is over, or has a later attachment. */
     boolean isFenced;
+    /** Whether a response has refused the key or its app. */
+    boolean isKeyRefused;
 
     private final Reactor reactor;
     private final Log log;
@@ -95,11 +97,17 @@ final class SessionStream {
     private void refused(Throwable error) {
         if (error instanceof WebSocketHandshakeException refusal) {
             int status = refusal.getResponse().statusCode();
-            JsonNode body = SwitchboardException.bodyOf(status, Objects.toString(refusal.getResponse().body(), ""));
-            close(status, describe(status, body));
+            String text = Objects.toString(refusal.getResponse().body(), "");
+            refuse(status, SwitchboardException.bodyOf(status, text), SwitchboardException.ownBody(text) != null);
         } else {
             close(0, Cluster.describe(error));
         }
+    }
+
+    /** Closes the stream after a response. A proxy may answer 404 during an outage. */
+    void refuse(int status, JsonNode body, boolean isFromCluster) {
+        isKeyRefused = status == 401 || status == 403 || status == 404 && isFromCluster;
+        close(status, describe(status, body));
     }
 
     static String describe(int status, JsonNode body) {

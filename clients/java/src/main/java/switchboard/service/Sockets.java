@@ -53,6 +53,8 @@ final class Sockets {
     private final Set<Registration> behind = new LinkedHashSet<>();
     private long serial;
     private boolean isOutage;
+    /** Whether the latest answer of the cluster was a refusal of the key. Bans are then unknown. */
+    private boolean isKeyRefused;
     private volatile String session;
     private volatile long serveUntil = Long.MIN_VALUE;
 
@@ -228,6 +230,14 @@ final class Sockets {
         return isOutage;
     }
 
+    void setKeyRefused(boolean value) {
+        isKeyRefused = value;
+    }
+
+    boolean isKeyRefused() {
+        return isKeyRefused;
+    }
+
     /** Whether a write may start now. Needs no lock. */
     boolean serves(Registration socket) {
         return socket.isOpen && (!socket.isExclusive || isRegistered(socket));
@@ -240,6 +250,10 @@ final class Sockets {
 
     /** Whether the application may confirm the socket now. A true result is remembered. */
     boolean admits(Registration socket) {
+        if (isKeyRefused && socket.since == 0) {
+            return false;
+        }
+
         boolean admits = serves(socket) && (socket.isServed || isOutage);
         socket.isServed |= admits;
         return admits;

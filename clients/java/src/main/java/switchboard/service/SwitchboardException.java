@@ -60,15 +60,21 @@ public final class SwitchboardException extends RuntimeException {
         return of(status, body, true, Duration.ZERO);
     }
 
-    /** Body of a refusal in the format of the API, whoever has sent the response. */
-    static JsonNode bodyOf(int status, String text) {
+    /** Body of a refusal, or null if the text is not in the format of the API. */
+    static JsonNode ownBody(String text) {
         try {
             JsonNode body = Json.read(text);
-            if (body.path("error").path("code").isTextual()) {
-                return body;
-            }
+            return body.path("error").path("code").isTextual() ? body : null;
         } catch (IllegalArgumentException foreign) {
-            // The excerpt below shows the text.
+            return null;
+        }
+    }
+
+    /** Body of a refusal in the format of the API, whoever has sent the response. */
+    static JsonNode bodyOf(int status, String text) {
+        JsonNode own = ownBody(text);
+        if (own != null) {
+            return own;
         }
 
         // A proxy that answers 5xx may have passed the request on.

@@ -14,7 +14,6 @@ import java.security.interfaces.EdECKey;
 import java.security.spec.ECGenParameterSpec;
 import java.security.spec.ECParameterSpec;
 import java.security.spec.PKCS8EncodedKeySpec;
-import java.time.Duration;
 import java.util.Base64;
 import java.util.List;
 import java.util.Objects;
@@ -42,17 +41,17 @@ public final class TokenSigner {
         this.claims = claims;
     }
 
-    /** Signer with the secret that the gateways share. */
+    /**
+     * Signer with the secret of the gateways or of an {@link #app}. Text with a line break is the
+     * content of a secret file, whose first secret signs.
+     */
     public static TokenSigner ofSecret(String secret) {
         return ofSecret(secret.getBytes(StandardCharsets.UTF_8));
     }
 
-    /** Signer with a secret of at least 32 bytes. */
+    /** Signer with a secret of at least 32 bytes, or with the content of a secret file. */
     public static TokenSigner ofSecret(byte[] secret) {
-        if (secret.length < SECRET_BYTES_MIN) {
-            throw new IllegalArgumentException("secret: at least " + SECRET_BYTES_MIN + " bytes");
-        }
-        return of(new SecretKeySpec(secret, "HmacSHA256"), "HmacSHA256", "HS256");
+        return of(new SecretKeySpec(SecretFile.first(secret, SECRET_BYTES_MIN), "HmacSHA256"), "HmacSHA256", "HS256");
     }
 
     /** Signer with a private key in PEM, in the unencrypted format PKCS #8. */
@@ -136,14 +135,15 @@ public final class TokenSigner {
         return signed + "." + encode(sign(signed.getBytes(StandardCharsets.US_ASCII)));
     }
 
-    /** Token with which a user subscribes to exactly this topic within 5 minutes. */
+    /** Token with which a connected user subscribes to exactly this topic within 5 minutes. */
     public String subscription(String user, String topic) {
-        return subscription(user, topic, Duration.ofMinutes(5));
+        return subscription(user, topic, TopicRights.defaults());
     }
 
-    /** Token with which a user subscribes to exactly this topic within this time. */
-    public String subscription(String user, String topic, Duration ttl) {
-        return connection(user, Rights.defaults().subscribe(escapePattern(topic)).ttl(ttl));
+    /** Token with which a connected user subscribes to this topic. It opens no connection. */
+    public String subscription(String user, String topic, TopicRights rights) {
+        String name = Names.checked("topic", topic, 1, Names.APP_TOPIC_BYTES_MAX);
+        return connection(user, rights.rights.with("topic", name));
     }
 
     private TokenSigner with(String claim, String value) {

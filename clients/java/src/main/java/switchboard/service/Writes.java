@@ -91,6 +91,8 @@ final class Writes {
             if (!sockets.serves(socket)) {
                 sockets.skipSoon(socket);
                 receipt.complete(socket.isOpen ? Receipt.FENCED : Receipt.GONE);
+            } else if (message.from() != null) {
+                receipt.complete(socket.client.published(message) ? Receipt.WRITTEN : Receipt.GONE);
             } else if (context.wantsAck && socket.client instanceof Client.WithAcks client) {
                 CompletableFuture<?> reply = client.ask(message);
                 reply.whenComplete((value, error) ->
