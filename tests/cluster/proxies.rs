@@ -1,6 +1,7 @@
 //! Proxy configurations of `docs/operate/proxies.md` and `deploy/haproxy.cfg`. All of them stand in
 //! front of one cluster, and go through the same faults with the same kinds of clients.
 
+mod credentials;
 mod leases;
 pub mod programs;
 
@@ -21,7 +22,8 @@ const KINDS: [&str; 4] = [
     "library-websocket",
 ];
 
-const FLAGS: [&str; 8] = [
+const FLAGS: [&str; 9] = [
+    "--anonymous-clients",
     "--trusted-proxies",
     "127.0.0.1",
     "--ping",

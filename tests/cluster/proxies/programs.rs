@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use switchboard_runtime::platform::PortReservation;
@@ -98,7 +98,17 @@ pub struct Proxy {
     child: Child,
     pub clients: String,
     pub api: String,
+    folder: PathBuf,
     _reservations: [PortReservation; 2],
+}
+
+impl Proxy {
+    /// Output of the program, with its logs of requests and of errors.
+    pub fn logs(&self) -> String {
+        ["log", "access.log", "errors"]
+            .map(|name| fs::read_to_string(self.folder.join(name)).unwrap_or_default())
+            .concat()
+    }
 }
 
 impl Drop for Proxy {
@@ -198,6 +208,7 @@ impl Configuration {
             child,
             clients: format!("127.0.0.1:{clients}"),
             api: format!("http://127.0.0.1:{api}"),
+            folder: folder.to_owned(),
             _reservations: reservations,
         }
     }
@@ -239,13 +250,14 @@ fn rewrite(folder: &Path, change: impl Fn(String) -> String) {
 }
 
 fn nginx(folder: &Path) -> Command {
-    // Nginx refuses to start if it can't write its access log. Its workers write large bodies to a
-    // folder, so they have to remain the user of the test; nginx ignores `user` for any but root.
+    // The workers write large bodies to a folder, so they have to remain the user of the test;
+    // nginx ignores `user` for any but root.
     let own = format!(
-        "http {{\n    access_log off;\n    client_body_temp_path {};",
+        "http {{\n    client_body_temp_path {};",
         folder.join("bodies").display()
     );
     rewrite(folder, |text| {
+        let text = text.replace("/var/log/nginx", &folder.to_string_lossy());
         format!("user root;\n{}", text.replace("http {", &own))
     });
     let mut command = Command::new("nginx");
@@ -268,7 +280,11 @@ fn haproxy(folder: &Path) -> Command {
 fn caddy(folder: &Path) -> Command {
     // Two instances could not share the administrative listener, and open streams delay the end.
     rewrite(folder, |text| {
-        format!("{{\n\tadmin off\n\tgrace_period 1ms\n}}\n{text}")
+        let rest = text
+            .trim_start()
+            .strip_prefix('{')
+            .expect("the global options come first");
+        format!("{{\n\tadmin off\n\tgrace_period 1ms{rest}")
     });
     let mut command = Command::new("caddy");
     command
@@ -304,8 +320,11 @@ fn apache(folder: &Path) -> Command {
     let own = format!(
         "ServerName localhost\nServerRoot {root}\nDefaultRuntimeDir {root}\nPidFile {root}/pid\n"
     );
+    // Debian logs the request lines of all virtual hosts without a log of their own.
+    let logs = format!("ErrorLog {root}/errors\nCustomLog {root}/access.log %r\n");
     rewrite(folder, |text| {
-        format!("{loads}{own}ErrorLog {root}/errors\nUser #65534\nGroup #65534\n{text}")
+        let text = text.replace("/var/log/apache2", &folder.to_string_lossy());
+        format!("{loads}{own}{logs}User #65534\nGroup #65534\n{text}")
     });
     let mut command = Command::new("apache2");
     command
