@@ -11,6 +11,7 @@ x-host: &host
     SWITCHBOARD_LISTEN_API: 0.0.0.0:8100
     SWITCHBOARD_ADVERTISE_URL: ${CLIENTS_URL:-ws://127.0.0.1:8000/ws}
     SWITCHBOARD_CLIENT_TOKEN_HMAC_SECRET_FILE: /secrets/token.secret
+    SWITCHBOARD_UPSTREAM_SECRET_FILE: /secrets/upstream.secret
     # The networks that Docker chooses from. Hosts publish no ports.
     SWITCHBOARD_TRUSTED_PROXIES: 10.0.0.0/8,172.16.0.0/12,192.168.0.0/16
     SWITCHBOARD_DRAIN: 30s
@@ -27,8 +28,13 @@ services:
     extends: {file: compose.yaml, service: balancer}
     environment: {SERVE: "yes"}
 
+  prometheus:
+    extends: {file: compose.yaml, service: prometheus}
+    volumes: ["./monitoring/compose.serve:/etc/prometheus/targets:ro"]
+
 volumes:
   secrets:
+  prometheus:
   node-1:
   node-2:
   node-3:

@@ -40,6 +40,7 @@ x-node: &node
     SWITCHBOARD_LISTEN_PEER: 0.0.0.0:7200
     SWITCHBOARD_CLUSTER_SECRET_FILE: /secrets/cluster.secret
     SWITCHBOARD_FIRST_KEY_FILE: /secrets/first.key
+    SWITCHBOARD_METRICS_KEY_FILE: /secrets/metrics.key
     # For `docker compose exec node-1 /switchboard COMMAND`.
     SWITCHBOARD_API: http://127.0.0.1:7100
     SWITCHBOARD_KEY_FILE: /secrets/first.key
@@ -56,6 +57,8 @@ x-gateway: &gateway
     SWITCHBOARD_ADVERTISE_URL: ${CLIENTS_URL:-ws://127.0.0.1:8000/ws}
     SWITCHBOARD_CLUSTER_SECRET_FILE: /secrets/cluster.secret
     SWITCHBOARD_CLIENT_TOKEN_HMAC_SECRET_FILE: /secrets/token.secret
+    SWITCHBOARD_UPSTREAM_SECRET_FILE: /secrets/upstream.secret
+    SWITCHBOARD_METRICS_KEY_FILE: /secrets/metrics.key
     # The networks that Docker chooses from. Gateways publish no ports.
     SWITCHBOARD_TRUSTED_PROXIES: 10.0.0.0/8,172.16.0.0/12,192.168.0.0/16
     SWITCHBOARD_DRAIN: 30s
@@ -63,8 +66,8 @@ x-gateway: &gateway
   stop_grace_period: 35s
 
 services:
-  # Writes the secrets at the first start, and keeps them at later ones. A new volume at /data
-  # belongs to the user of the image.
+  # Writes the missing secrets, and keeps the others. A new volume at /data belongs to the user of
+  # the image.
   init:
     <<: *program
     command: [init, --dir, /data]
@@ -104,8 +107,36 @@ services:
     stop_signal: SIGTERM
     stop_grace_period: 10s
 
+  prometheus:
+    <<: *hardened
+    image: prom/prometheus:v3.5.0
+    profiles: [monitoring]
+    # The owner of the key, and the group that may write to /prometheus.
+    user: "65532:65534"
+    entrypoint: [prometheus, --config.file=/etc/prometheus/prometheus.yml, --storage.tsdb.path=/prometheus]
+    restart: unless-stopped
+    depends_on:
+      init: {condition: service_completed_successfully}
+    volumes:
+      - ./monitoring/prometheus.yaml:/etc/prometheus/prometheus.yml:ro
+      - ./monitoring/alerts.yaml:/etc/prometheus/alerts.yaml:ro
+      - ./monitoring/compose:/etc/prometheus/targets:ro
+      # No other secret of the volume.
+      - {<<: *secrets, target: /etc/prometheus/metrics.key, volume: {nocopy: true, subpath: metrics.key}}
+      - prometheus:/prometheus
+    ports:
+      - ${PROMETHEUS_BIND:-127.0.0.1:9090}:9090
+    healthcheck:
+      test: [CMD, wget, -q, -O, /dev/null, "http://127.0.0.1:9090/-/ready"]
+      interval: 5s
+      timeout: 5s
+      retries: 3
+      start_period: 5m
+    stop_grace_period: 30s
+
 volumes:
   secrets:
+  prometheus:
   node-1:
   node-2:
   node-3:

@@ -19,11 +19,11 @@ scrape_configs:
     static_configs:
       - targets: []
         labels: {namespace: switchboard}
+    # The metrics.key of `init` or `serve`. A cluster with another one needs a copy of this job.
+    authorization: {credentials_file: metrics.key}
     # With --tls-cert-file:
     #scheme: https
     #tls_config: {ca_file: ca.pem}
-    # With --open-routes health or none, a key with the role `read`:
-    #authorization: {credentials_file: prometheus.key}
 
   # The address of --listen-metrics of each bridge.
   - job_name: switchboard-bridges

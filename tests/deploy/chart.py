@@ -15,7 +15,7 @@ from container import switchboard_image
 from control_plane import ControlPlane, Json
 from kubelet import Kubelet
 from network import HOST, Network
-from release import AT_NODE, CHART, INSTALL, TEMPLATE, UPGRADE, await_nodes, fetch
+from release import AT_NODE, CHART, INSTALL, TEMPLATE, UPGRADE, await_nodes, fetch, released_chart
 from sandbox import ROOT, expect, refusal, run, step, wait_for
 
 # Values that the schema refuses, each with a word of its message.
@@ -27,6 +27,7 @@ WRONG = {
     "nodes.backups.every=hourly": "every",
     "nodes.settings.data_dir=/tmp": "data_dir",
     "gateways.settings.drain=5m": "drain",
+    "gateways.settings.metrics_key_file=/x": "metrics_key_file",
     "gateways.url=chat.example.com": "url",
     "ingress.enabled=true": "host",
     "ipFamily=6": "ipFamily",
@@ -48,6 +49,8 @@ def without_cluster() -> None:
     refusal("nodes.stopped=true", *TEMPLATE, "--set", "existingSecret=x,nodes.job.command=check")
     rendered = run(*TEMPLATE, "--set", "existingSecret=x")
     expect("kind: Secret" not in rendered, "the chart makes a Secret beside existingSecret")
+    own = run(*TEMPLATE, "--set", "existingSecret=x,gateways.settings.upstream_secret_file=/own")
+    expect("upstream.secret" in rendered and "upstream.secret" not in own, "a gateway has no upstream secret, or two")
     version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
     for text in (rendered, (ROOT / "deploy/compose.yaml").read_text()):
         expect(f"switchboard:{version}" in text, f"the chart or the compose file does not run release {version}")
@@ -72,21 +75,53 @@ def scaling(api: ControlPlane) -> None:
     refusal("--cascade=orphan", *UPGRADE, "--set", "nodes.backups.enabled=true")
 
 
+def secrets(api: ControlPlane) -> dict[str, str]:
+    names = ("switchboard", "switchboard-metrics-key", "switchboard-upstream-secret")
+    return {key: value for name in names for key, value in api.get(f"secrets/{name}")["data"].items()}
+
+
+def expect_mounted(metrics: str, upstream: str) -> None:
+    """Checks the names of the Secrets from which the pods get the two keys."""
+    wanted = {"metrics-key": metrics}
+    for kind, name, more in (("statefulset", "node", {}), ("deployment", "gateway", {"upstream-secret": upstream})):
+        volumes = fetch(kind, f"switchboard-{name}")["spec"]["template"]["spec"]["volumes"]
+        found = {volume["name"]: volume["secret"]["secretName"] for volume in volumes if volume["name"] != "secrets"}
+        expect(found == wanted | more, f"a {name} mounts {found}")
+
+
+def added_secrets(api: ControlPlane) -> None:
+    step("an upgrade adds the secrets that the released chart or an existing Secret lacks")
+    api.enter("added")
+    run("helm", "install", "switchboard", released_chart())
+    former = api.get("secrets/switchboard")["data"]
+    own = ("switchboard-metrics-key", "switchboard-upstream-secret")
+    for existing in ("", "switchboard"):
+        run(*UPGRADE, f"--set=existingSecret={existing}")
+        expect(len(secrets(api)) == 5 and former.items() < secrets(api).items(), "the upgrade has other secrets")
+        expect_mounted(*own)
+        run("kubectl", "delete", "secret", *own)
+
+    api.core("PATCH", "secrets/switchboard", {"stringData": {"metrics.key": "m" * 64}})
+    run(*UPGRADE)
+    expect_mounted("switchboard", "switchboard-upstream-secret")
+    expect(not api.get("secrets/switchboard-metrics-key"), "the chart makes a second metrics key")
+
+
 def life_of_the_secret(api: ControlPlane) -> None:
     """Pods stay pending here, because nothing runs them."""
     step("installation")
     api.enter("pending")
     run(*INSTALL)
     await_nodes(api, 3)
-    expect(len(set(api.get("secrets/switchboard")["data"].values())) == 3, "three different secrets")
+    expect(len(set(secrets(api).values())) == 5, "five different secrets")
     scaling(api)
     step("the secret outlasts upgrade, rollback and uninstall")
     api.core("PATCH", "secrets/switchboard", {"stringData": {"cluster.secret": "r" * 64}})
-    rotated = api.get("secrets/switchboard")["data"]
+    rotated = secrets(api)
     uninstall = ["helm", "uninstall", "switchboard", "--wait"]
     for command in (UPGRADE, ["helm", "rollback", "switchboard", "1"], uninstall, INSTALL):
         run(*command)
-        expect(api.get("secrets/switchboard")["data"] == rotated, f"{command} changed the secret")
+        expect(secrets(api) == rotated, f"{command} changed a secret")
     run(*UPGRADE, "--set", "nodes.replicas=5")
     api.core("DELETE", "secrets/switchboard")
     refusal("the Secret switchboard is missing", *UPGRADE)
@@ -96,7 +131,7 @@ def life_of_the_secret(api: ControlPlane) -> None:
     run(*INSTALL, "--set", "existingSecret=x,nodes.replicas=5")
     manual.follow("kubernetes.md", "Uninstall")
     run(*INSTALL)
-    expect(api.get("secrets/switchboard")["data"] != rotated, "a new installation has the old secret")
+    expect(not secrets(api).items() & rotated.items(), "a new installation has an old secret")
 
 
 def other_names() -> None:
@@ -160,9 +195,13 @@ def all_options(api: ControlPlane, network: Network, program: Path) -> None:
     run("kubectl", "scale", "deployment/switchboard-gateway", "--replicas=2")
     wait_for("two gateways", lambda: len(gateways()) == 2, 1)
     expect({gateway["url"] for gateway in gateways()} == {"wss://chat.example.com/ws"}, str(gateways()))
+    annotations = fetch("ingress", "switchboard")["metadata"]["annotations"]
+    quiet = {"idle": "75", "nginx.ingress.kubernetes.io/enable-access-log": "false"}
+    expect(quiet.items() <= annotations.items(), f"the ingress has the annotations {annotations}")
     expect_settings(kubelet)
     expect_redis(api)
     expect_monitoring(api)
+    scrapes.expect_key_of_monitors(api, kubelet)
     scrapes.expect_separate_releases()
     later_backups(api, kubelet, package)
 
@@ -221,6 +260,8 @@ def later_backups(api: ControlPlane, kubelet: Kubelet, package: Path) -> None:
         renew(kubelet, f"switchboard-node-{ordinal}")
     folder = Path("volumes", api.uids("persistentvolumeclaims")["backups-switchboard-node-0"])
     wait_for("a scheduled backup", lambda: any(folder.glob("*.backup")))
+    data = Path("volumes", api.uids("persistentvolumeclaims")["data-switchboard-node-0"], "directory")
+    expect(data.stat().st_mode & 0o777 == 0o700, "the group of the pod can read the data directory")
     run(*AT_NODE, "snapshot", "restore", "/backups", "--data-dir", "/data/new")
 
 
@@ -236,6 +277,7 @@ def test(program: Path) -> None:
     network, api = Network(), ControlPlane()
     life_of_the_secret(api)
     other_names()
+    added_secrets(api)
     chart_guards.test(api)
     all_options(api, network, program)
 

@@ -72,7 +72,7 @@ def store_limit() -> None:
 def other_secret(api: ControlPlane) -> None:
     step("another Secret")
     api.core("PATCH", "secrets/switchboard", {"stringData": {"cluster.secret": "old"}})
-    rotation = {"copy": "# a note\r\nold\n", "added": "old\nnew", "moved": "new\nold", "new": "new"}
+    rotation = {"copy": "\ufeff#note\r\nold # a note\n", "added": "old\nnew", "moved": "new\nold", "new": "new"}
     for name, lines in (rotation | {"other": "other"}).items():
         api.core("POST", "secrets", {"metadata": {"name": name}, "stringData": {"cluster.secret": lines}})
     for name in ("other", "moved"):

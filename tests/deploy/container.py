@@ -35,7 +35,7 @@ def ldd(program: Path) -> str:
 def switchboard_image(program: Path, name: str = "switchboard") -> Path:
     """Stand-in for the image of deploy/Containerfile."""
     root = make_image(name, {"/switchboard": program})
-    (root / "data").mkdir()
+    (root / "data").mkdir(0o700)
     os.chown(root / "data", USER, USER)
     return root
 

@@ -158,7 +158,7 @@ class Engine:
         return Container(name, image, self.network.attach(), host_name, definition["user"], [], variables, mounts)
 
     def source(self, project: Json, volume: Json, image: Path) -> Path:
-        """File or folder of a mount. An empty volume gets the owner of its folder in the image."""
+        """File or folder of a mount. An empty volume gets owner and mode of its folder in the image."""
         if volume["type"] == "bind":
             return Path(volume["source"])
         folder = Path("volumes", project["volumes"][volume["source"]]["name"]).resolve()
@@ -166,4 +166,5 @@ class Engine:
         in_image = image / volume["target"].lstrip("/")
         if in_image.exists() and not any(folder.iterdir()) and not volume["volume"].get("nocopy"):
             os.chown(folder, in_image.stat().st_uid, in_image.stat().st_gid)
-        return folder
+            shutil.copymode(in_image, folder)
+        return folder / str(volume["volume"].get("subpath", ""))

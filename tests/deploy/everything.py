@@ -133,7 +133,8 @@ class Site:
         proxy = self.proxies[list(GATEWAYS).index(name)]
         return f"""gateway --id {name} --directory {nodes} --listen-clients {ip}:8000 --listen-api {ip}:8100
             --listen-peer {ip}:8200 --advertise-url ws://{proxy}/ws --trusted-proxies {",".join(self.proxies)}
-            --connect-url {back_end.URL}/authorize --connect-query tenant"""
+            --connect-url {back_end.URL}/authorize --connect-query tenant
+            --upstream-secret-file secrets/upstream.secret"""
 
     def launch(self, name: str) -> None:
         self.spawn(name, self.program, *self.flags(name).split(), "--cluster-secret-file", "secrets/cluster.secret")

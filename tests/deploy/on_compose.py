@@ -5,6 +5,7 @@ import json
 import os
 import shutil
 import time
+import urllib.request
 from pathlib import Path
 from typing import ClassVar
 
@@ -16,6 +17,7 @@ from container import make_image, switchboard_image
 from engine import Engine
 from load import USERS
 from network import HOST, Network
+from release import released_files
 from sandbox import ROOT, expect, run, wait_for
 from sequence import Backup, Data
 
@@ -24,6 +26,8 @@ ORDER = """upgrade_from_release restore lose_majority more_nodes upgrade restore
     lose_majority lose_volume_and_store stop_all restore_and_rescue replace_stopped_store copy_volumes"""
 
 RELEASED_IMAGE = "switchboard:released"
+
+NOBODY = 65534
 
 
 class Project:
@@ -80,6 +84,7 @@ class Project:
 
     def upgrade_from_release(self, data: Data) -> None:
         """No stored push fails while the release restarts the store, and no gap shows."""
+        copy_files(ROOT / "deploy")
         with data.load.judged(moves_all=False), data.messages.flowing():
             self.upgrade(data)
 
@@ -160,26 +165,62 @@ class Project:
             time.sleep(1)
         self.begin_anew("Lost majority", len(lost) + 1, former_id)
 
+    def monitor(self) -> None:
+        """Prometheus scrapes the first three nodes and all gateways, and has no other secret."""
+        manual.follow(self.page, "Prometheus")
+        names = {"node-1", "node-2", "node-3"} | {name for name in self.engine.services if "gateway" in name}
+
+        def scraped() -> set[str]:
+            with urllib.request.urlopen("http://127.0.0.1:9090/api/v1/targets", timeout=10) as response:
+                targets = json.load(response)["data"]["activeTargets"]
+            return {target["labels"]["instance"].split(":")[0] for target in targets if target["health"] == "up"}
+
+        wait_for(f"scrapes of {names}", lambda: scraped() == names, 1)
+        mounts = self.engine.services["prometheus"].container.mounts
+        secrets = [mount.source.name for mount in mounts if "switchboard_secrets" in mount.source.parts]
+        expect(secrets == ["metrics.key"], f"Prometheus has mounted {secrets}")
+
+
+def copy_files(deploy: Path) -> None:
+    for name in ("compose.yaml", "compose.serve.yaml", "haproxy.cfg"):
+        shutil.copyfile(deploy / name, name)
+    shutil.copytree(deploy / "monitoring", "monitoring", dirs_exist_ok=True)
+
+
+def image_with(name: str, program: str) -> Path:
+    """Image with a program of this machine, and with wget for its health check."""
+    return make_image(name, {f"/usr/bin/{one}": Path(shutil.which(one) or one) for one in (program, "wget")})
+
+
+def prometheus_image() -> Path:
+    root = image_with("prometheus", "prometheus")
+    data = root / "prometheus"
+    data.mkdir()
+    data.chmod(0o775)
+    os.chown(data, NOBODY, NOBODY)
+    return root
+
 
 def test(program: Path, shape: type[Project] = Project, rounds: int = 1) -> None:
-    balancer = {f"/usr/bin/{name}": Path(shutil.which(name) or name) for name in ("haproxy", "wget")}
-    images = {"switchboard": switchboard_image(program), "haproxy": make_image("haproxy", balancer)}
+    images = {"switchboard": switchboard_image(program), "haproxy": image_with("haproxy", "haproxy")}
+    images["prom/prometheus"] = prometheus_image()
     site = shape(Engine(Network(), images))
     manual.intercept("docker", site.engine.docker)
-    for name in ("compose.yaml", "compose.serve.yaml", "haproxy.cfg"):
-        shutil.copyfile(ROOT / "deploy" / name, name)
+    copy_files(ROOT / "deploy")
     planned = sequence.by_name(site.more_nodes, site.fewer_nodes, site.upgrade, site.replace_volume, site.lose_volume)
     outages = sequence.by_name(site.lose_volume_and_store, site.restore, site.restore_and_rescue, site.lose_majority)
     outages |= sequence.by_name(site.upgrade_from_release, site.replace_stopped_store, site.stop_all, site.copy_volumes)
     names = sequence.order(site.order, [*planned, *outages], rounds if os.environ.get("PROCEDURES_LONG") else 0)
     if (first := sequence.first_program(names, program)) != program:
         images[RELEASED_IMAGE] = switchboard_image(first, "released")
+        copy_files(released_files())
         Path(".env").write_text(f"IMAGE={RELEASED_IMAGE}\n")
     site.follow("Start", 3)
     load = story.start(site)
     (connection,) = json.loads(run(*site.at_node, "whereis", USERS[0], "-o", "json"))["connections"]
     expect(connection["remote"].split(":")[0] == HOST, f"the balancer hides the address of a client: {connection}")
     sequence.perform(names, planned, outages, Data(site, load))
+    site.monitor()
     secret = Path("volumes/switchboard_secrets/token.secret").read_text()
     expect(secret == Path("token.secret").read_text(), "a later start changed a secret")
 

@@ -12,7 +12,7 @@ import story
 from sandbox import STEP_LIMIT, attempt, expect, run
 from sequence import Data
 
-SECRETS = ("cluster.secret", "first.key", "token.secret")
+SECRETS = ("cluster.secret", "first.key", "token.secret", "metrics.key")
 
 ORDER = "upgrade_from_release restart restore crash other_disk compact restart restore_and_rescue rename_folder"
 

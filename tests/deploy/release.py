@@ -16,12 +16,17 @@ TEMPLATE = ["helm", "template", "switchboard", CHART]
 AT_NODE = ["kubectl", "exec", "switchboard-node-0", "--", "/switchboard"]
 
 
-def released_chart() -> str:
+def released_files() -> Path:
+    """Copy of the folder `deploy` of the last release."""
     Path(RELEASE).mkdir(exist_ok=True)
     archive = Path("released.tar").resolve()
     run("git", "-c", "safe.directory=*", "-C", ROOT, "archive", "-o", archive, RELEASE, "deploy")
     run("tar", "-xf", archive, "-C", RELEASE)
-    return f"{RELEASE}/{CHART}"
+    return Path(RELEASE, "deploy")
+
+
+def released_chart() -> str:
+    return str(released_files().parent / CHART)
 
 
 def fetch(kind: str, name: str) -> Json:

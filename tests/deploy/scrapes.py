@@ -1,11 +1,38 @@
-"""Labels of the chart's scrapes and its alert rules, by Prometheus's own tool, for chart.py."""
+"""Key and labels of the chart's scrapes, and its alert rules, for chart.py."""
 
+import base64
+import http.client
 import json
+import ssl
 from pathlib import Path
 
-from control_plane import Json
+from control_plane import ControlPlane, Json
+from kubelet import Kubelet, Pod, port_of
 from release import fetch
-from sandbox import run
+from sandbox import expect, run
+
+
+def status_of(pod: Pod, path: str, key: str) -> int:
+    """Asks the API of a pod by its address, as Prometheus does."""
+    tls = ssl.create_default_context(cafile="ca.crt")
+    tls.check_hostname = False
+    connection = http.client.HTTPSConnection(pod.address, port_of(pod.template, "api"), timeout=30, context=tls)
+    connection.request("GET", path, headers={"Authorization": f"Bearer {key}"} if key else {})
+    status = connection.getresponse().status
+    connection.close()
+    return status
+
+
+def expect_key_of_monitors(api: ControlPlane, kubelet: Kubelet) -> None:
+    """The key of a PodMonitor opens the metrics of its pods, and no other route."""
+    for pod in kubelet.running():
+        component = pod.metadata["labels"]["app.kubernetes.io/component"]
+        (endpoint,) = fetch("podmonitor", f"switchboard-{component}")["spec"]["podMetricsEndpoints"]
+        source = endpoint["authorization"]["credentials"]
+        key = base64.b64decode(api.get(f"secrets/{source['name']}")["data"][source["key"]]).decode()
+
+        found = [status_of(pod, "/metrics", key), status_of(pod, "/metrics", ""), status_of(pod, "/v1/cluster", key)]
+        expect(found == [200, 401, 401], f"{pod.name} answers {found}")
 
 
 def target_labels(namespace: str) -> str:

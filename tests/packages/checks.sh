@@ -100,6 +100,8 @@ secured_push() {
     eventually is_ready "http://$2"
     status=$(curl --silent --output /dev/null --write-out '%{http_code}' "http://$2/v1/users/alice/push" -d '{}')
     expect "a push without a key" "$status" 401
+    status=$(curl --silent --output /dev/null --write-out '%{http_code}' "http://$2/metrics")
+    expect "metrics without a key" "$status" 401
     token=$("${@:5}" token mint --user alice --secret-file "$4/token.secret")
     push_arrives "ws://$1/ws?token=$token" "http://$2" "$(grep -v '^#' "$3$4/first.key")"
 }

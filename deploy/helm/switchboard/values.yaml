@@ -15,7 +15,8 @@ clusterDomain: cluster.local
 ipFamily: IPv4
 
 # Secret with `cluster.secret`, `first.key` and `token.secret`. Without one, the first
-# `helm install` makes it. Required with `helm template` and the tools that use that.
+# `helm install` makes it. Helm also makes `metrics.key` and `upstream.secret`, unless this Secret
+# has them. `helm template` and the tools that use that require a Secret with all five.
 existingSecret: ""
 
 # On OpenShift, set the three ids to null.

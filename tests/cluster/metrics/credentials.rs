@@ -20,9 +20,16 @@ const APP: PusherApp = PusherApp {
     secret: "shop-secret",
 };
 
+/// Secured node that needs no key for its metrics, and so shows them while it starts.
+fn with_open_metrics() -> Cluster {
+    let mut cluster = Cluster::secured(1);
+    cluster.set("SWITCHBOARD_OPEN_ROUTES", "health,metrics");
+    cluster
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rotation_of_the_cluster_secret_that_goes_wrong_shows_at_each_step() {
-    let mut cluster = Cluster::secured(1);
+    let mut cluster = with_open_metrics();
     cluster.set_file("SWITCHBOARD_CLUSTER_SECRET_FILE", "of-node", SECRETS[0]);
     cluster.start_node(1).await;
     cluster.set_file("SWITCHBOARD_CLUSTER_SECRET_FILE", "of-gateway", SECRETS[0]);
@@ -95,7 +102,8 @@ async fn a_rotation_of_the_cluster_secret_that_goes_wrong_shows_at_each_step() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_authorities_and_keys_show_their_ends_while_they_are_in_use() {
     const CERTIFICATES: &str = "switchboard_certificate_expiry_timestamp_seconds";
-    let (root, mut cluster) = (Authority::new("root"), Cluster::secured(1));
+    let root = Authority::new("root");
+    let mut cluster = with_open_metrics();
     let ip = cluster.peer(1).replace(":7200", "");
     let of_node = root
         .intermediate("of peers")

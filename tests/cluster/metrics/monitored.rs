@@ -22,6 +22,8 @@ const GATEWAYS: [&str; 2] = ["gw-1", "gw-2"];
 /// Host name of the certificate of all listeners.
 const HOST: &str = "chat.test";
 
+const METRICS_KEY: &str = "metrics-0123456789abcdef0123456789abcdef";
+
 /// Three nodes behind a firewall, two gateways, a webhook and a bridge.
 struct Installation {
     cluster: Cluster,
@@ -34,7 +36,7 @@ struct Installation {
     _redis: RedisServer,
 }
 
-/// Gives all processes a certificate, and requires a key for metrics.
+/// Gives all processes a certificate, and the key for metrics.
 fn secure_listeners(cluster: &mut Cluster) -> TlsClient {
     let root = Authority::new("root");
     let mut hosts = vec![HOST.to_owned()];
@@ -44,9 +46,7 @@ fn secure_listeners(cluster: &mut Cluster) -> TlsClient {
     cluster.set_file("SWITCHBOARD_TLS_CERT_FILE", "tls.pem", &certificate.chain);
     cluster.set_file("SWITCHBOARD_TLS_KEY_FILE", "tls.key", &certificate.key);
     cluster.set_file("SWITCHBOARD_CA_FILE", "ca.pem", &root.pem());
-    cluster
-        .environment
-        .push(("SWITCHBOARD_OPEN_ROUTES".to_owned(), "health".to_owned()));
+    cluster.set_file("SWITCHBOARD_METRICS_KEY_FILE", "metrics.key", METRICS_KEY);
     let tls = TlsClient::trusting(&root.pem());
     cluster.http = Http::trusting(&tls).with_key(cluster.http.key().unwrap());
     tls
@@ -151,12 +151,11 @@ impl Installation {
             201
         );
         open_store(&cluster).await;
-        let key = json!({ "name": "prometheus", "roles": ["read"], "ttl": "90d" });
-        let key = cluster.http.post(&api, "/v1/keys", key).await.body["key"].take();
-        std::fs::write(cluster.file("prometheus.key"), key.as_str().unwrap()).unwrap();
-        cluster
-            .wait_for_key(&cluster.http.with_key(key.as_str().unwrap()))
-            .await;
+
+        // The dashboard has a panel for keys that expire.
+        let key = json!({ "name": "shop", "roles": ["push"], "ttl": "90d" });
+        assert_eq!(cluster.http.post(&api, "/v1/keys", key).await.status, 201);
+
         let (redis, bridge) = start_bridge(&cluster).await;
         Self {
             cluster,
@@ -234,7 +233,7 @@ impl Installation {
             .into_iter()
             .chain([format!("http://{}", self.bridge.address("metrics"))])
         {
-            let curl = r#"curl -fsS --noproxy '*' --cacert ca.pem -H "Authorization: Bearer $(<prometheus.key)""#;
+            let curl = r#"curl -fsS --noproxy '*' --cacert ca.pem -H "Authorization: Bearer $(<metrics.key)""#;
             self.shell(&format!("{curl} {url}/metrics | promtool check metrics"))
                 .await;
         }

@@ -33,8 +33,8 @@ pub(super) fn shipped(name: &str) -> String {
     std::fs::read_to_string(project_file("deploy/monitoring").join(name)).unwrap()
 }
 
-/// Example configuration with these targets and short intervals, and with the lines for TLS and a
-/// key in effect.
+/// Example configuration with these targets and short intervals, and with the lines for TLS in
+/// effect.
 fn configuration(targets: [&[&str]; 2]) -> String {
     let mut targets = targets.into_iter();
     let adapted = |line: &str| match line.split_once("- targets: ") {
@@ -60,7 +60,7 @@ fn rules() -> String {
 }
 
 impl Prometheus {
-    /// Starts Prometheus in a folder that has `ca.pem` and `prometheus.key`. The targets are the
+    /// Starts Prometheus in a folder that has `ca.pem` and `metrics.key`. The targets are the
     /// APIs and the bridges.
     pub(super) async fn start(folder: &Path, address: &str, targets: [&[&str]; 2]) -> Self {
         std::fs::write(folder.join("prometheus.yaml"), configuration(targets)).unwrap();

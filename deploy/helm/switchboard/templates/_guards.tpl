@@ -91,8 +91,8 @@
 {{- $secrets := list -}}
 {{- range $names -}}
   {{- $lines := list -}}
-  {{- range get ((lookup "v1" "Secret" $.Release.Namespace .).data | default dict) "cluster.secret" | b64dec | splitList "\n" -}}
-    {{- if and (trim .) (not (regexMatch `^(#|;|//)(.*\s.*|\W*)$` (trim .))) }}{{ $lines = append $lines (trim .) }}{{ end -}}
+  {{- range get ((lookup "v1" "Secret" $.Release.Namespace .).data | default dict) "cluster.secret" | b64dec | trimPrefix "\ufeff" | splitList "\n" -}}
+    {{- with regexReplaceAll `(^|\s)#.*` . "" | trim }}{{ $lines = append $lines . }}{{ end -}}
   {{- end -}}
   {{- $secrets = append $secrets $lines -}}
 {{- end -}}

@@ -10,6 +10,20 @@
 {{- .Values.existingSecret | default (include "switchboard.name" .) -}}
 {{- end }}
 
+{{/*
+Name of the Secret with metrics.key or upstream.secret: existingSecret, unless that is known to lack
+the key, and otherwise one for this key alone. Takes (list $ KEY).
+*/}}
+{{- define "switchboard.secretWith" -}}
+{{- $ := first . -}}
+{{- $key := last . -}}
+{{- $name := $.Values.existingSecret -}}
+{{- if $name }}{{ with lookup "v1" "Secret" $.Release.Namespace $name -}}
+{{- if not (hasKey (.data | default dict) $key) }}{{ $name = "" }}{{ end -}}
+{{- end }}{{ end -}}
+{{- $name | default (printf "%s-%s" (include "switchboard.name" $) (replace "." "-" $key)) -}}
+{{- end }}
+
 {{/* Labels of all pods. Without a version, so that a new chart alone restarts nothing. */}}
 {{- define "switchboard.selector" -}}
 app.kubernetes.io/name: switchboard

@@ -19,6 +19,7 @@ automountServiceAccountToken: false
 {{- /* The variables of Services named switchboard-… would look like settings. */}}
 enableServiceLinks: false
 securityContext:
+  {{- /* Without OnRootMismatch, each mount would open the data directory to the group. */}}
   {{- $restricted := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") "fsGroupChangePolicy" "OnRootMismatch" }}
   {{- mergeOverwrite $restricted $.Values.podSecurityContext | toYaml | nindent 2 }}
 {{- with $.Values.image.pullSecrets }}
@@ -72,6 +73,7 @@ resources: {{ (last .).resources | toJson }}
 {{/* Variables of both roles, and then those of the operator. Takes (list $ VALUES). */}}
 {{- define "switchboard.env" -}}
 - {name: SWITCHBOARD_CLUSTER_SECRET_FILE, value: /secrets/cluster.secret}
+- {name: SWITCHBOARD_METRICS_KEY_FILE, value: /metrics-key/metrics.key}
 {{- if ((first .).Values.messageStore).redisSecret }}
 - {name: SWITCHBOARD_MESSAGE_STORE_FILE, value: /message-store/url}
 {{- end }}
@@ -116,6 +118,7 @@ Mounts of both roles. Whole folders, because a `subPath` misses the rotation of 
 */}}
 {{- define "switchboard.volumeMounts" -}}
 - {name: secrets, mountPath: /secrets, readOnly: true}
+- {name: metrics-key, mountPath: /metrics-key, readOnly: true}
 {{- if ((first .).Values.messageStore).redisSecret }}
 - {name: message-store, mountPath: /message-store, readOnly: true}
 {{- end }}
@@ -125,6 +128,15 @@ Mounts of both roles. Whole folders, because a `subPath` misses the rotation of 
 {{- range (last .).volumeMounts }}
 - {{ toJson . }}
 {{- end }}
+{{- end }}
+
+{{/* Volume with metrics.key or upstream.secret. Takes (list $ KEY). */}}
+{{- define "switchboard.volumeWith" -}}
+- name: {{ last . | replace "." "-" }}
+  secret:
+    secretName: {{ include "switchboard.secretWith" . | quote }}
+    defaultMode: 288
+    items: [{key: {{ last . }}, path: {{ last . }}}]
 {{- end }}
 
 {{/* Volumes of both roles. Takes (list $ VALUES KEYS), with keys of the Secret. */}}
@@ -138,6 +150,7 @@ Mounts of both roles. Whole folders, because a `subPath` misses the rotation of 
       {{- range last . }}
       - {key: {{ . }}, path: {{ . }}}
       {{- end }}
+{{ include "switchboard.volumeWith" (list (first .) "metrics.key") }}
 {{- $store := (first .).Values.messageStore | default dict }}
 {{- with $store.redisSecret }}
 - name: message-store

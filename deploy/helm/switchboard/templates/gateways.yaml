@@ -2,6 +2,7 @@
 {{- $wildcard := include "switchboard.wildcard" . }}
 {{- $address := ternary "[$(POD_IP)]" "$(POD_IP)" (eq .Values.ipFamily "IPv6") }}
 {{- $keys := ternary (list "cluster.secret" "token.secret") (list "cluster.secret") $gateways.tokenSecret }}
+{{- $needsUpstreamSecret := not (include "switchboard.setting" (list $gateways "upstream_secret_file")) }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -43,6 +44,9 @@ spec:
             {{- if $gateways.tokenSecret }}
             - {name: SWITCHBOARD_CLIENT_TOKEN_HMAC_SECRET_FILE, value: /secrets/token.secret}
             {{- end }}
+            {{- if $needsUpstreamSecret }}
+            - {name: SWITCHBOARD_UPSTREAM_SECRET_FILE, value: /upstream-secret/upstream.secret}
+            {{- end }}
             {{- include "switchboard.env" (list . $gateways) | nindent 12 }}
           ports:
             - {name: clients, containerPort: 8000}
@@ -56,5 +60,11 @@ spec:
           {{- end }}
           volumeMounts:
             {{- include "switchboard.volumeMounts" (list . $gateways) | nindent 12 }}
+            {{- if $needsUpstreamSecret }}
+            - {name: upstream-secret, mountPath: /upstream-secret, readOnly: true}
+            {{- end }}
       volumes:
         {{- include "switchboard.volumes" (list . $gateways $keys) | nindent 8 }}
+        {{- if $needsUpstreamSecret }}
+        {{- include "switchboard.volumeWith" (list . "upstream.secret") | nindent 8 }}
+        {{- end }}

@@ -4,9 +4,9 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   {{- include "switchboard.metadata" (list $ "") | nindent 2 }}
-  {{- with .annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- /* The access log of ingress-nginx has the queries, with their tokens. */}}
+  {{- $quiet := dict "nginx.ingress.kubernetes.io/enable-access-log" "false" }}
+  annotations: {{- mergeOverwrite $quiet (.annotations | default dict) | toYaml | nindent 4 }}
 spec:
   {{- with .className }}
   ingressClassName: {{ quote . }}

@@ -17,6 +17,8 @@ spec:
   podMetricsEndpoints:
     - port: api
       interval: {{ quote $monitor.interval }}
+      authorization:
+        credentials: {name: {{ include "switchboard.secretWith" (list $ "metrics.key") | quote }}, key: metrics.key}
       {{- if $values.tlsSecret }}
       scheme: https
       tlsConfig: {{ toJson $monitor.tlsConfig }}

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { eventually } from '../browser.js';
 import { settings } from '../guide.js';
 import * as manual from './manual.js';
-import { Daemon, ip, run, write } from './shell.js';
+import { Daemon, ip, read, run, write } from './shell.js';
 
 const NODES = [ip(11), ip(12), ip(13)];
 const GATEWAYS = { 'gw-1': ip(21), 'gw-2': ip(22) };
@@ -53,8 +53,9 @@ export const carrierLog = () => Object.keys(GATEWAYS).flatMap((id) => daemons.ge
 export async function metrics(apis = [...NODE_APIS, ...CARRIER_APIS]) {
   /** @type {Record<string, number>} */
   const sums = {};
+  const headers = { Authorization: `Bearer ${read('cluster/metrics.key')}` };
   for (const api of apis) {
-    const text = await (await fetch(`${api}/metrics`)).text();
+    const text = await (await fetch(`${api}/metrics`, { headers })).text();
     for (const [, series = '', value] of text.matchAll(/^switchboard_(.+) (\S+)$/gm)) {
       sums[series] = (sums[series] ?? 0) + Number(value);
     }

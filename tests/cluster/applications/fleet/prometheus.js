@@ -1,4 +1,4 @@
-/** Real Prometheus with the shipped files and the targets of `init`, on a faster clock. */
+/** Real Prometheus with the shipped files and the targets and key of `init`, on a faster clock. */
 import assert from 'node:assert/strict';
 import { eventually } from '../browser.js';
 import { Daemon, ip, run, shipped, write } from './shell.js';
@@ -12,7 +12,7 @@ export async function start() {
   const rules = shipped('deploy/monitoring/alerts.yaml');
   write('alerts.yaml', rules.replace(/(?<=for: |\[|offset )\d+m\b/g, (time) => `${parseInt(time) * MINUTE_MS}ms`));
   write('prometheus.yaml', shipped('deploy/monitoring/prometheus.yaml').replaceAll('15s', '1s'));
-  await run('install -D cluster/targets.yaml targets/chat.yaml');
+  await run('install -D cluster/targets.yaml targets/chat.yaml && install -m 600 cluster/metrics.key .');
 
   const daemon = new Daemon('prometheus', [
     'prometheus',
