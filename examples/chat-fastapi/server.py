@@ -31,7 +31,7 @@ PUSH_TTL_S = 30
 Report = dict[str, str]
 
 service = AsyncService(APIS)
-signer = TokenSigner(secret=(CHAT / "secret").read_text().strip())
+signer = TokenSigner(secret=(CHAT / "secret").read_text())
 evictions: set[asyncio.Task[None]] = set()
 
 
@@ -73,8 +73,9 @@ async def describe_session(session: LoggedIn) -> dict[str, object]:
 @app.get("/api/token")
 async def connection_token(session: LoggedIn) -> str:
     # Pages publish only typing signals, and ignore those of users who are no members of the room.
-    publish = ["public:*", "private:*"]
-    return signer.connection(session.user, device=session.device, subscribe=["public:*"], publish=publish)
+    return signer.connection(
+        session.user, device=session.device, subscribe=["public:*"], publish=["public:*", "private:*"], presence=True
+    )
 
 
 @app.post("/api/rooms")

@@ -24,7 +24,7 @@ const ROOM_TOKEN_END_MS = ROOM_TOKEN_MS + 7000;
 const PUSH_TTL_MS = 30_000;
 
 const service = new Service({ apis: SWITCHBOARD_API });
-const signer = new TokenSigner({ secret: readFileSync('secret', 'utf8').trim() });
+const signer = new TokenSigner({ secret: readFileSync('secret', 'utf8') });
 /** @type {Map<string, { user: string, device: string }>} */
 const sessions = new Map();
 const app = express().use(express.static('public'), express.json());
@@ -53,7 +53,8 @@ app.get('/api/session', (request, response) => {
 // Pages publish only typing signals, and ignore those of users who are no members of the room.
 app.get('/api/token', (request, response) => {
   const { user, device } = sessionOf(request);
-  response.json(signer.connection(user, { device, subscribe: ['public:*'], publish: ['public:*', 'private:*'] }));
+  const rights = { subscribe: ['public:*'], publish: ['public:*', 'private:*'], presence: true };
+  response.json(signer.connection(user, { device, ...rights }));
 });
 
 app.post('/api/rooms', async (request, response) => {

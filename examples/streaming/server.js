@@ -31,7 +31,7 @@ const SECTIONS_MAX = 200;
 const REPEAT_MS = 240_000;
 
 const service = new Service({ apis: SWITCHBOARD_API });
-const signer = new TokenSigner({ secret: readFileSync('secret', 'utf8').trim() });
+const signer = new TokenSigner({ secret: readFileSync('secret', 'utf8') });
 /** Number of the running answer of each user. @type {Map<string, number>} */
 const answers = new Map();
 const app = express().use(express.static('public'), express.json());

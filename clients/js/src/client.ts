@@ -6,7 +6,7 @@ import { createCredentials, type Credentials } from './credentials.js';
 import { Emitter, FAILED } from './emitter.js';
 import { appOf, checkUrl, onPageHide, onWake, resolveUrl } from './environment.js';
 import { disconnected, SwitchboardError } from './errors.js';
-import type { EventData, EventName, PublishArguments, PushListener, PushOf, PushSource, Untyped } from './events.js';
+import type { EventData, EventName, PublishArguments, PublicationOf, PushListener, PushOf, PushSource, Untyped } from './events.js';
 import { listenTo } from './events.js';
 import { HIDDEN_MS, PUBLISHES_PER_S } from './limits.js';
 import { type Link, refusal } from './link.js';
@@ -23,7 +23,7 @@ import type { Subscription } from './subscription.js';
 import { after, nothing, soon } from './timers.js';
 import { type Delivery, type Topic, withoutAck } from './topic.js';
 import { createTopics, type Topics } from './topics.js';
-import type { ClientEvents, ClosedEvent, ConnectedEvent, Handler, Identity, Options, Push } from './types.js';
+import type { ClientEvents, ClosedEvent, ConnectedEvent, Handler, Identity, Options, Publication, Push } from './types.js';
 import type { SendOptions, State, SubscribeOptions, UserId } from './types.js';
 import { toJson, userName } from './values.js';
 
@@ -155,7 +155,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
 
   /**
    * Replaces the token and its rights by this token of the same user, or by one of `getToken`. The
-   * connection and its subscriptions stay.
+   * connection stays, and so do the subscriptions and followed users that the new token allows.
    */
   async refresh(token?: string): Promise<void> {
     if (this._state !== DISCONNECTED) await this._connector._refresh(token);
@@ -194,9 +194,9 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
   }
 
   /**
-   * Sends a message to the other subscribers of a topic that the token's claim `publish` allows.
-   * Gives `true` when the gateways have it. Gives `false` if some gateways or connections did not
-   * take it, or if a volatile message is dropped or fails.
+   * Sends a `publication` to the other subscribers of a topic that the token's claim `publish`
+   * allows. Gives `true` when the gateways have it. Gives `false` if some gateways or connections
+   * did not take it, or if a volatile message is dropped or fails.
    */
   publish<Name extends EventName<Events>>(topic: string, event: Name, ...rest: PublishArguments<EventData<Events, Name>>): Promise<boolean> {
     const [data, options] = rest;
@@ -212,8 +212,8 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
   }
 
   /**
-   * Calls `listener` for the pushes with this event name, to the user or to any topic. Returns a
-   * function that ends this.
+   * Calls `listener` for the pushes of services with this event name, to the user or to any topic.
+   * Returns a function that ends this.
    */
   onEvent<Name extends EventName<Events>>(event: Name, listener: PushListener<EventData<Events, Name>>): () => void {
     return listenTo(this as PushSource, event, listener);
@@ -370,6 +370,11 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
       this._noteUsers(frame.offline, false);
       this._emit('users', frame);
     } else if (frame.type === 'error') {
+      // The error about a right that a new token has lost names neither its topic nor its user.
+      if (frame.code === 'forbidden' && !frame.re) {
+        this._topics._recheck();
+        this._users._recheck(this._users._items.values());
+      }
       // An answer may cross the end of its call.
       if (frame.code !== 'unknown_call') this._failed(refusal(frame));
     } else if (frame.type === 'rebound' && this._connected) {
@@ -418,6 +423,15 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
 
   private _emitPush(frame: PushFrame, acknowledge: Acknowledge, subscribed?: Topic): void {
     const { seq, id, event, topic, position, from, volatile, data, data_b64: base64 } = frame;
+    // A client chooses `event` and `data` freely, so it could pose as a service.
+    if (from) {
+      const publication = { id, event, data, topic, from, volatile: !!volatile } as Publication;
+      this._emit('publication', publication as PublicationOf<Events>);
+      subscribed?._emit('publication', publication);
+      acknowledge();
+      return;
+    }
+
     const push: Push = {
       id,
       event,
@@ -425,7 +439,6 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
       topic,
       seq,
       position,
-      ...(from && { from, volatile: !!volatile }),
       reply: (answer) => {
         if (acknowledge('', answer ?? null) === false) this._failed(new SwitchboardError('too_late', 'reply after the ack'));
       },

@@ -36,6 +36,15 @@ export interface Connector {
   _probe(): void;
 }
 
+/** Connection attempt, from the request for a token until `welcome`. */
+interface Attempt {
+  _since: number;
+  /** Token that `getToken` has returned for this attempt. */
+  _newToken?: string | undefined;
+  _link?: Link;
+  _greeting?: { token: string | undefined };
+}
+
 export function createConnector(
   urls: readonly string[],
   options: Options<UserId>,
@@ -54,8 +63,7 @@ export function createConnector(
   /** Latest URL from the list. Its query also applies to the hints. */
   let ownUrl = '';
 
-  /** Connection attempt, from the request for a token until `welcome`. */
-  let attempt: { _since: number; _link?: Link; _greeting?: { token: string | undefined } } | undefined;
+  let attempt: Attempt | undefined;
   /** Connection in use, if its gateway does not answer. An attempt looks for another gateway. */
   let suspect: Link | undefined;
   let suspectedAt = 0;
@@ -185,7 +193,7 @@ export function createConnector(
   };
 
   const dial = async (): Promise<void> => {
-    const current: typeof attempt = { _since: Date.now() };
+    const current: Attempt = { _since: Date.now() };
     const helloMs = Math.max(limits.HELLO_MS, 2 * network._latencyMs) * 2 ** failures;
     attempt = current;
 
@@ -195,7 +203,7 @@ export function createConnector(
 
     limitAttempt(suspect ? Math.min(helloMs, timeoutMs) : timeoutMs);
     try {
-      await credentials._prepare();
+      current._newToken = await credentials._prepare();
       if (attempt !== current) return;
       current._link = openLink(openChannel, nextUrl(), network, { _received: received, _ended: ended, _suspect: suspected });
     } catch (thrown) {
@@ -259,7 +267,7 @@ export function createConnector(
     // The clients of one gateway must not all go to the same next one.
     turn += Math.floor(randomBelow(urls.length - 1));
     welcomedAt = Date.now();
-    credentials._isUsed = true;
+    credentials._isRefused = false;
 
     scheduleRefresh();
     if (link === doubted) link._probe();
@@ -293,6 +301,13 @@ export function createConnector(
     }
   };
 
+  /**
+   * Whether `getToken` has nothing better than the token of this connection. Only a sleep of the
+   * machine lets an attempt outlast its time limit.
+   */
+  const hasNewestToken = (link: Link): boolean =>
+    !options.getToken || (link === attempt?._link && attempt._newToken === credentials._token && Date.now() - attempt._since <= timeoutMs);
+
   const ended = (link: Link, ending: CloseInfo): void => {
     if (old.delete(link)) return;
 
@@ -305,8 +320,9 @@ export function createConnector(
     const isReplaced = link === suspect && code === protocol.NO_PONG;
 
     const isRefused = code === protocol.UNAUTHORIZED || code === protocol.TOKEN_EXPIRED;
+    credentials._isRefused ||= isRefused;
     // The URL of a hint may lack the cookies of the client, or the headers of its proxy.
-    const mayHelp = isRefused && (credentials._refused() || (!wasServing && link._url !== ownUrl));
+    const mayHelp = isRefused && (!hasNewestToken(link) || (!wasServing && link._url !== ownUrl));
     const isRejected = goodbye ? !goodbye.reconnect : code >= 4000 && code < protocol.WITH_BACKOFF;
     // The client answers `hello` at once, unless the page was frozen.
     const isFinal = isRejected && code !== protocol.CONNECT_TIMEOUT;

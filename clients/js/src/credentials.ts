@@ -14,19 +14,17 @@ interface Claims {
 
 export interface Credentials {
   _token: string | undefined;
-  /** Whether the token did not come from `getToken` for this connection attempt. */
-  _isUsed: boolean;
+  /** Whether a gateway has refused a token since the last `welcome`. */
+  _isRefused: boolean;
   /** Claims of the token; none if it is no JWT. */
   _claims(): Claims;
-  /** Gets a new token, if the current one is missing or of no more use. */
-  _prepare(): Promise<void>;
+  /** Gets and returns a new token, if the current one is missing or may be of no more use. */
+  _prepare(): Promise<string | undefined>;
   /**
    * Replaces the token by the given one or by one of `getToken`, if `offer` succeeds. Renewals run
    * one after the other.
    */
   _renew(offer: (token: string) => unknown, given?: string): Promise<void>;
-  /** Records that a gateway has refused the token. Returns whether another one may help. */
-  _refused(): boolean;
   /** Begins a login with this token. */
   _use(token: string | undefined): void;
   /** Ends a login: the next connection asks for a token, and pending renewals fail. */
@@ -90,7 +88,7 @@ export function createCredentials({ token, getToken }: Options<UserId>, timeoutM
 
   const credentials: Credentials = {
     _token: unquote(token),
-    _isUsed: true,
+    _isRefused: false,
     _claims() {
       try {
         const payload = (credentials._token ?? '').replace(/-/g, '+').replace(/_/g, '/').split('.')[1] ?? '';
@@ -101,10 +99,11 @@ export function createCredentials({ token, getToken }: Options<UserId>, timeoutM
       }
     },
     async _prepare() {
-      if (getToken && (isStale || credentials._token === undefined || lifetimeMs() < 0)) {
-        await replace(login);
-        credentials._isUsed = false;
-      }
+      const isDue = isStale || credentials._isRefused || credentials._token === undefined || lifetimeMs() < 0;
+      if (!getToken || !isDue) return undefined;
+
+      await replace(login);
+      return credentials._token;
     },
     _renew(offer, given) {
       if (waiting && !given) return waiting;
@@ -119,13 +118,9 @@ export function createCredentials({ token, getToken }: Options<UserId>, timeoutM
       lastRenewal = Promise.allSettled([renewal]);
       return renewal;
     },
-    _refused() {
-      isStale = true;
-      return getToken !== undefined && credentials._isUsed;
-    },
     _use(given) {
       credentials._token = unquote(given);
-      credentials._isUsed = true;
+      credentials._isRefused = false;
       isStale = false;
     },
     _expire() {

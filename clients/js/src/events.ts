@@ -1,6 +1,6 @@
 /** Listeners for one event name, and the types that an application's event map gives to pushes. */
 
-import type { Push, SendOptions } from './types.js';
+import type { Publication, Push, SendOptions } from './types.js';
 
 /**
  * Event map of a program that has none: every name is allowed, and its data is `unknown`. A client
@@ -19,6 +19,11 @@ export type EventData<Events, Name> = unknown extends Events ? unknown : Events[
 export type PushOf<Events> = unknown extends Events
   ? Push
   : { [Name in keyof Events & string]: Push<Events[Name], Name> }[keyof Events & string];
+
+/** Publication of any event in the map. A check of its `event` narrows its `data`. */
+export type PublicationOf<Events> = unknown extends Events
+  ? Publication
+  : { [Name in keyof Events & string]: Publication<Events[Name], Name> }[keyof Events & string];
 
 /** Arguments of `publish` after the event name. The data is optional if its type allows that. */
 export type PublishArguments<Data> = undefined extends Data

@@ -67,6 +67,9 @@ export const REPLY_WAIT_MS = 1500;
 /** Longest pause before a request is repeated after a temporary error. */
 export const RETRY_MS = 4000;
 
+/** Time in which the errors about the lost rights of a new token arrive together. */
+export const RECHECK_MS = 100;
+
 /** Shortest delay before a token is renewed. */
 export const RENEW_MIN_MS = 5000;
 

@@ -8,7 +8,7 @@ import { useSyncExternalStore } from 'react';
 
 import type { Switchboard } from './client.js';
 import type { SwitchboardError } from './errors.js';
-import type { PushListeners, PushOf, Untyped } from './events.js';
+import type { PublicationOf, PushListeners, PushOf, Untyped } from './events.js';
 import type { Subscription } from './subscription.js';
 import type { ClientEvents, Continuity, GapEvent, Handler, Member, MembersEvent, Push, State } from './types.js';
 import type { SendOptions, SubscribeOptions, SubscriptionState, SyncedEvent, UserId } from './types.js';
@@ -20,7 +20,7 @@ const providers = new WeakMap<Switchboard, number>();
 
 /** Events that change the state of the connection, and that of followed users. */
 const STATES = ['connecting', 'connected', 'disconnected'] as const;
-const USERS = ['users', 'disconnected'] as const;
+const USERS = ['users', 'error', 'disconnected'] as const;
 
 export interface ProviderProps {
   client: Switchboard;
@@ -73,7 +73,7 @@ export function useClientEvent<Name extends keyof ClientEvents>(
   }, [client, event, latest]);
 }
 
-/** Passes a push to the listener for its event name. Any client may have chosen that name. */
+/** Passes a push to the listener for its event name, which may also be that of a method. */
 function dispatch(listeners: PushListeners | undefined, push: Push): unknown {
   const { event } = push;
   if (!listeners || event === undefined || !Object.hasOwn(listeners, event)) return undefined;
@@ -171,6 +171,8 @@ export interface UseSubscriptionOptions<Events = Untyped, Status = Untyped, Meta
   onPush?: ((push: PushOf<Events>) => unknown) | undefined;
   /** Listeners for the pushes of the topic, by event name. */
   events?: PushListeners<Events> | undefined;
+  /** Listener for the messages that other clients publish to the topic. */
+  onPublication?: ((publication: PublicationOf<Events>) => unknown) | undefined;
   /** Pushes arrive from now on. Without `resumed`, the component loads the state of the topic. */
   onSubscribed?: ((event: Continuity) => unknown) | undefined;
   onMembers?: ((event: MembersEvent<Status, Meta>) => unknown) | undefined;
@@ -239,6 +241,7 @@ function useHandle(client: Switchboard, topic: string | null | undefined, option
     const handle = client.subscribe(topic, { presence, token, getToken, ...start });
     held.current = handle;
 
+    handle.on('publication', (event) => latest.current.onPublication?.(event));
     handle.on('synced', (event) => latest.current.onSynced?.(event));
     handle.on('gap', (event) => latest.current.onGap?.(event));
 

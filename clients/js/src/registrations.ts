@@ -1,7 +1,7 @@
 /** Names that the gateway holds for a client: topics, and followed users. */
 
 import { type SwitchboardError, toError } from './errors.js';
-import { RETRY_MS } from './limits.js';
+import { RECHECK_MS, RETRY_MS } from './limits.js';
 import type { Link } from './link.js';
 import type { StoredStreams } from './streams.js';
 import { after, nothing, randomBelow, soon } from './timers.js';
@@ -31,6 +31,8 @@ export interface Registrations<Item> {
   _use(link?: Link): void;
   /** Requests all changes together, after the current task. */
   _update(): void;
+  /** Requests these items again, so that the gateway refuses those that it has dropped. */
+  _recheck(doubted: Iterable<Item>): void;
   /** Whether the gateway may still have a name that is no longer wanted. */
   _isLeaving(name: string): boolean;
 }
@@ -116,7 +118,10 @@ export function createRegistrations<Item extends Registration>(
     const isRefused = error?.code === 'forbidden' || error?.code === 'unauthorized';
     if (isRefused && !isRenewed && (hasToken ?? renew) && pending(asked, batch).length) {
       for (const [, item] of batch) item._hasGap = true;
+      const since = Date.now();
       const second = await request(asked, batch, true);
+      // The new token may have ended while the machine slept.
+      if (second && Date.now() - since > timeoutMs && !second.temporary) return add(asked, batch);
       // After a final failure, the first refusal names the cause.
       if (!second || second.temporary) error = second;
     }
@@ -153,6 +158,10 @@ export function createRegistrations<Item extends Registration>(
       update();
     },
     _update: update,
+    _recheck(doubted) {
+      for (const item of doubted) item._asked = undefined;
+      after(RECHECK_MS, update);
+    },
     _isLeaving: isLeaving,
   };
 }

@@ -62,7 +62,10 @@ export class Subscription<Events = Untyped, Status = Untyped, Meta = Untyped> ex
     return this._isReleased ? 'unsubscribed' : this._shared._state;
   }
 
-  /** Calls `listener` for the pushes with this event name. Returns a function that ends this. */
+  /**
+   * Calls `listener` for the pushes of services with this event name. Returns a function that ends
+   * this.
+   */
   onEvent<Name extends EventName<Events>>(event: Name, listener: PushListener<EventData<Events, Name>>): () => void {
     return listenTo(this as PushSource, event, listener);
   }

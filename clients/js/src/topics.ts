@@ -24,11 +24,13 @@ export interface Topics {
   _lost(isFinal: boolean): void;
   /** Reports a gap on an open connection. */
   _rebound(): void;
+  /** Ends the subscriptions whose presence the gateway refuses now. */
+  _recheck(): void;
   /** Whether the application has left a topic, and the gateway may still send its frames. */
   _isLeaving(name: string): boolean;
   _push(delivery: Delivery): void;
   _show(frame: PresenceFrame): void;
-  /** Applies the decision of a service. */
+  /** Applies the decision of a service, or the loss of topics by a new token. */
   _decide(frame: TopicsFrame): void;
   _saved(): SavedTopic[];
   /** Ends all subscriptions, and forgets everything. */
@@ -248,6 +250,9 @@ export function createTopics(
         topic._hasGap = true;
         if (topic._state === 'subscribed') topic._begin();
       }
+    },
+    _recheck() {
+      registrations._recheck(all().filter((topic) => topic._hasPresence));
     },
     _isLeaving: (name) => !parked.has(name) && registrations._isLeaving(name),
     _push(delivery) {

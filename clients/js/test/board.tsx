@@ -48,7 +48,10 @@ export function Board({ topic, status, hasLog, friends = [] }: BoardProps) {
   useEvents<BoardEvents>({ line: hear });
   const { members } = useSubscription(`log:${topic}`, { presence: true });
   const { state, publish } = useSubscription<BoardEvents>(topic, {
-    events: { cursor: (x, { from }) => { hear(`${String(from?.user)} at ${String(x)}`); } },
+    events: { line: hear },
+    onPublication: ({ event, data, from }) => {
+      if (event === 'cursor') hear(`${from.user} at ${String(data)}`);
+    },
   });
   return (
     <>

@@ -1,4 +1,4 @@
-/** Pushes of other clients, listeners for one event name, and followed users. */
+/** Publications of other clients, listeners for one event name, and followed users. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -10,19 +10,37 @@ useFakeTime();
 const from = { user: 'bob', connection: 'c-2' };
 const volatile = (seq: number, data: string) => push(seq, { id: `v-${data}`, data, from, volatile: true });
 
-test('a published push names its sender, and a volatile one stands outside the numbering', async () => {
+test('a publication names its sender, and a volatile one stands outside the numbering', async () => {
   const [client] = await start();
   const got: unknown[] = [];
-  client.on('push', (event) => got.push([event.data, event.from?.user, event.volatile]));
+  client.on('push', ({ data }) => got.push(data));
+  client.on('publication', (event) => got.push([event.data, event.from.user, event.volatile]));
   await latest().welcome();
   await latest().receive(volatile(0, 'a'), push(1), volatile(1, 'b'), volatile(1, 'b'), push(2, { from }));
-  assert.deepEqual(got, [['a', 'bob', true], [1, undefined, undefined], ['b', 'bob', true], [2, 'bob', false]]);
+  assert.deepEqual(got, [['a', 'bob', true], 1, ['b', 'bob', true], [2, 'bob', false]]);
   await reconnect();
   assert.deepEqual((await latest().welcome())?.resume, { token: 'again', seq: 2 });
 });
 
+test('a publication reaches no listener for pushes, and a push none for publications', async () => {
+  const [client] = await start();
+  const got: string[] = [];
+  const room = client.subscribe('room');
+  client.on('push', ({ data }) => got.push(`push ${String(data)}`)).on('publication', ({ data }) => got.push(`publication ${String(data)}`));
+  room.on('push', ({ data }) => got.push(`room push ${String(data)}`)).on('publication', ({ data }) => got.push(`room publication ${String(data)}`));
+  for (const source of [client, room]) source.onEvent('order', (data) => got.push(`order ${String(data)}`));
+  await latest().welcome();
+
+  const order = { topic: 'room', event: 'order' };
+  await latest().receive(push(1, { ...order, from }), { ...volatile(1, 'a'), ...order });
+  assert.deepEqual(got.splice(0), ['publication 1', 'room publication 1', 'publication a', 'room publication a']);
+  await latest().receive(push(2, order));
+  assert.deepEqual(got, ['push 2', 'order 2', 'room push 2', 'order 2']);
+});
+
 test('volatile pushes cause no receipts, and do not displace the IDs of other pushes', async () => {
-  const [, events] = await start();
+  const [client, events] = await start();
+  client.on('publication', ({ id }) => events.push(id));
   await latest().welcome();
   await latest().receive(push(1));
   await pass(1000);

@@ -13,8 +13,8 @@ import * as esModule from 'switchboard-client';
 import * as esHooks from 'switchboard-client/react';
 
 /** Largest size of the minified client. */
-const BYTES_MAX = 34_816;
-const GZIP_BYTES_MAX = 15_360;
+const BYTES_MAX = 35_840;
+const GZIP_BYTES_MAX = 16_384;
 
 /** Names and texts of all files in a folder. */
 function files(folder: string): [string, string][] {

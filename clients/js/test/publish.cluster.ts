@@ -15,7 +15,7 @@ afterEach(() => {
   for (const client of clients.splice(0)) client.disconnect();
 });
 
-const tokenOf = (sub: string, claims: object = {}) => sign({ sub, subscribe: ['*'], publish: ['room:*'], ...claims });
+const tokenOf = (sub: string, claims: object = {}) => sign({ sub, subscribe: ['*'], publish: ['room:*'], presence: true, ...claims });
 const codeOf = (promise: Promise<unknown>) => promise.then(String, (error: unknown) => (error as SwitchboardError).code);
 
 /** Starts a client at one gateway, and records its errors and lost connections. */
@@ -37,7 +37,8 @@ for (const transport of ['websocket', 'sse'] satisfies Transport[]) {
     const topic = `room:${transport}`;
     const [mine, theirs] = [ann.client.subscribe(topic), bob.client.subscribe(topic)];
     const got: unknown[] = [];
-    for (const room of [mine, theirs]) room.on('push', ({ event, data, from, volatile }) => got.push([event, data, from, volatile]));
+    for (const room of [mine, theirs]) room.on('publication', ({ event, data, from, volatile }) => got.push([event, data, from, volatile]));
+    bob.client.on('push', ({ event }) => got.push(`${String(event)} of a service`));
     await until(() => [mine.state, theirs.state], ['subscribed', 'subscribed']);
     const from = { user: 'ann', connection: ann.seen.connection };
     const messages = [['cursor', 1, from, true], ['line', 2, from, false], ['cursor', 3, from, true], ['cursor', 3, from, true]] as const;

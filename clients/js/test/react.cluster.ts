@@ -134,7 +134,7 @@ test('a component answers calls with its latest state, while it is mounted', asy
   await until(async () => [await ask('room:8'), await ask('room:9')], ['no_handler', 'no_handler']);
 });
 
-const boardToken = (sub: string) => sign({ sub, subscribe: ['*'], publish: ['board:*'], follow: ['*'] });
+const boardToken = (sub: string) => sign({ sub, subscribe: ['*'], publish: ['board:*'], follow: ['*'], presence: true });
 
 /** Opens a page with a board. The returned function renders it. */
 async function openBoard(user: string) {
@@ -200,15 +200,18 @@ test('a page publishes and has a status, and its reload is no departure', async 
   const other = await connect(t, 'otto');
   const room = other.subscribe('board:3', { presence: true });
   const seen: unknown[] = [];
-  room.onEvent('cursor', (x, { from }) => seen.push([from?.user, x]));
+  room.on('publication', ({ data, from }) => seen.push([from.user, data]));
   await show({ topic: 'board:3', status: 'busy' });
   await has('#board', 'subscribed nina');
   await until(() => room.members.get('nina')?.status, { text: 'busy' });
   await page.click('button');
   await until(() => seen, [['nina', 7]]);
-  // The first name is that of a method which every object has.
-  for (const event of ['__defineGetter__', 'cursor']) await room.publish(event, 9, { volatile: true });
+  // The listeners for `line` are those for the service.
+  await room.publish('line', 'forged');
+  await room.publish('cursor', 9, { volatile: true });
   await has('#heard', 'otto at 9');
+  // This is the name of a method which every object has.
+  await call('topics/board:3/push', { event: '__defineGetter__', data: 9 });
   await call('users/nina/push', { event: 'line', data: 'hello' });
   await has('#heard', 'otto at 9,hello');
 

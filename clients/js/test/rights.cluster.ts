@@ -6,7 +6,7 @@ import { afterEach, test } from 'node:test';
 import { type Options, Switchboard } from 'switchboard-client';
 import { WebSocket } from 'ws';
 
-import { call, cluster, drain, mint, until } from './service.js';
+import { call, cluster, drain, mint, mintForTopic, sign, until } from './service.js';
 import { transports } from './transport.js';
 
 const clients: Switchboard[] = [];
@@ -51,9 +51,9 @@ test('an invitation takes effect on a live connection, by a new token or by one 
   allowed.push('dm:1');
   const handles = [
     client.subscribe('dm:1'),
-    client.subscribe('dm:2', { getToken: (topic) => mint('dora', topic) }),
+    client.subscribe('dm:2', { getToken: (topic) => mintForTopic('dora', topic) }),
     client.subscribe('dm:3'),
-    client.subscribe('dm:4', { token: mint('eve', 'dm:4') }),
+    client.subscribe('dm:4', { token: mintForTopic('eve', 'dm:4') }),
   ];
   await until(() => handles.map(({ state }) => state), ['subscribed', 'subscribed', 'unsubscribed', 'unsubscribed']);
   await move();
@@ -79,4 +79,44 @@ test('the client hears the decisions of a service, and a drain does not undo the
   assert.deepEqual([room.state, dm.state], ['unsubscribed', 'subscribed']);
   const again = client.subscribe('room');
   await until(() => again.state, 'subscribed');
+});
+
+test('a new token ends the topics, the presence and the followed users that it does not allow', async () => {
+  let claims: object = { subscribe: ['team:*'], presence: true, follow: ['gus', 'hal'] };
+  let tokens = 0;
+  const getToken = () => {
+    tokens += 1;
+    return sign({ sub: 'gus', ...claims });
+  };
+  const { client, events, move } = await connect({ getToken });
+  const handles = [
+    client.subscribe('team:kept'),
+    client.subscribe('team:lost'),
+    client.subscribe('team:seen', { presence: true }),
+    client.subscribe('dm:gus', { token: mintForTopic('gus', 'dm:gus') }),
+  ];
+  client.follow(['gus', 'hal']);
+  const look = () => [...handles.map(({ state }) => state), client.isOnline('gus'), client.isOnline('hal')];
+  await until(look, ['subscribed', 'subscribed', 'subscribed', 'subscribed', true, false]);
+
+  claims = { subscribe: ['team:kept', 'team:seen'], follow: ['gus'] };
+  await client.refresh();
+  const narrowed = ['subscribed', 'unsubscribed', 'unsubscribed', 'subscribed', true, undefined];
+  await until(look, narrowed);
+  const tokensBefore = tokens;
+
+  await move();
+  await until(look, narrowed);
+  for (const { topic } of handles.reverse()) await call(`topics/${topic}/push`, { data: topic });
+  await until(() => events, ['unsubscribed team:lost', 'dm:gus', 'team:kept']);
+  assert.equal(tokens, tokensBefore);
+});
+
+test('presence needs a claim, which a token for one topic can have', async () => {
+  const { client } = await connect({ token: sign({ sub: 'ida', subscribe: ['news'] }), meta: { role: 'admin' } });
+  const news = client.subscribe('news', { presence: true });
+  const refusal = new Promise((resolve) => news.once('error', ({ code }) => { resolve(code); }));
+  const dm = client.subscribe('dm:ida', { presence: true, token: sign({ sub: 'ida', topic: 'dm:ida', presence: true }) });
+  await until(() => [news.state, [...dm.members.values()]], ['unsubscribed', [{ user: 'ida' }]]);
+  assert.equal(await refusal, 'forbidden');
 });

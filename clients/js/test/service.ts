@@ -9,21 +9,29 @@ interface Cluster {
   api: string;
   urls: string[];
   secretFile: string;
+  /** Origin that the second gateway allows, in the test of cookies. */
+  site: string;
   browser: string;
   patienceMs: number;
 }
 
 export const cluster = JSON.parse(process.env.CLUSTER ?? '') as Cluster;
 
-/** Returns a token that allows these topics. */
+/** Returns a token that allows these topics, and presence. */
 export function mint(sub: string, ...subscribe: string[]): string {
-  return sign({ sub, subscribe });
+  return sign({ sub, subscribe, presence: true });
 }
 
-/** Returns a token with these claims, for an hour. */
+/** Returns a token for one topic. */
+export function mintForTopic(sub: string, topic: string): string {
+  return sign({ sub, topic });
+}
+
+/** Returns a token with these claims, by default for an hour. */
 export function sign(claims: object): string {
   const encode = (part: object) => Buffer.from(JSON.stringify(part)).toString('base64url');
-  const text = `${encode({ alg: 'HS256' })}.${encode({ ...claims, exp: Math.floor(Date.now() / 1000) + 3600 })}`;
+  const iat = Date.now() / 1000;
+  const text = `${encode({ alg: 'HS256' })}.${encode({ iat, exp: Math.floor(iat) + 3600, ...claims })}`;
   const secret = readFileSync(cluster.secretFile, 'utf8').trim();
   return `${text}.${createHmac('sha256', secret).update(text).digest('base64url')}`;
 }

@@ -6,7 +6,7 @@ import { afterEach, test } from 'node:test';
 import { type Options, type ResumeStorage, Switchboard, type Transport } from 'switchboard-client';
 import { WebSocket } from 'ws';
 
-import { call, cluster, drain, mint, until } from './service.js';
+import { call, cluster, drain, mint, mintForTopic, until } from './service.js';
 
 await call('message-rules/all', { users: ['*'], topics: ['kept:*'], count: 10_000 }, 'PUT');
 
@@ -38,7 +38,7 @@ for (const transport of ['websocket', 'sse'] as const) {
     const user = `ann-${transport}`;
     const [room, own, given] = [`kept:room-${user}`, `kept:own-${user}`, `kept:given-${user}`];
     const { client, got, seen } = create(transport, user, { topics: [room] });
-    client.subscribe(own, { token: mint(user, own) });
+    client.subscribe(own, { token: mintForTopic(user, own) });
     await client.ready();
     await call(`users/${user}/subscribe`, { topics: [given] });
     await until(() => seen.synced.size, 4);
@@ -78,7 +78,7 @@ for (const transport of ['websocket', 'sse'] as const) {
     const named = (kind: string): string => `late-${user}:${kind}`;
     const [first, own, newest, given, added] = [named('first'), named('own'), named('newest'), named('given'), `kept:new-${user}`];
     const { client, got, seen } = create(transport, user, { topics: [first], token: mint(user, first, 'kept:*') });
-    const room = client.subscribe(own, { token: mint(user, own) });
+    const room = client.subscribe(own, { token: mintForTopic(user, own) });
     await client.ready();
     await call(`users/${user}/subscribe`, { topics: [given] });
     await until(() => room.state, 'subscribed');
@@ -92,7 +92,7 @@ for (const transport of ['websocket', 'sse'] as const) {
     await client.ready();
     await call(`users/${user}/subscribe`, { topics: [given] });
     client.subscribe(added);
-    client.subscribe(newest, { last: 1, token: mint(user, newest) });
+    client.subscribe(newest, { last: 1, token: mintForTopic(user, newest) });
     await until(() => [first, own, given, added, newest].every((topic) => seen.synced.has(topic)), true);
     assert.deepEqual(got, { [first]: ['no_position'], [own]: ['no_position'], [given]: ['no_position'], [newest]: [1] });
   });
@@ -146,7 +146,7 @@ for (const transport of ['websocket', 'sse'] as const) {
     });
     const asked = { data: 1, ack: 'client', store: true, timeout_ms: Math.min(cluster.patienceMs, 60_000) };
     assert.match(await call(`users/${user}/push`, asked), /é{20000}/);
-    await client.refresh(mint(user, 'new'));
+    await client.refresh(mint(user, 'plain', 'new'));
     const added = client.subscribe('new');
     await until(() => added.state, 'subscribed');
     // The gateway has no upstream service, and says so.

@@ -15,7 +15,10 @@ const client = new Switchboard<Room>('/ws');
 const room = client.subscribe('room:7');
 
 client.onEvent('line', (text) => text.length);
-room.onEvent('cursor', ({ x, y }, { from }) => [x + y, from?.user]);
+room.onEvent('cursor', ({ x, y }) => x + y);
+room.on('publication', (message) => (message.event === 'cursor' ? [message.data.x, message.from.user] : 0));
+// @ts-expect-error: a push of a service has no sender.
+room.on('push', ({ from }) => from);
 room.on('push', (push) => (push.event === 'cursor' ? push.data.x : 0));
 client.subscribe<{ price: number }>('prices').onEvent('price', (price) => price.toFixed());
 void room.publish('cursor', { x: 1, y: 2 }, { volatile: true });
@@ -34,6 +37,7 @@ export function useRoom(): void {
   void publish('line', 'text');
   // @ts-expect-error: the data belongs to another event.
   void publish('line', 7);
+  useSubscription<Room>('room:7', { onPublication: (message) => message.event === 'line' && message.data.length });
   useEvents<Room>({ cursor: ({ x }) => x + 1 });
   // @ts-expect-error: there is no such event.
   useEvents<Room>({ curser: () => undefined });

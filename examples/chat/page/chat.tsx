@@ -1,6 +1,6 @@
 /** Frame of the chat: the connection, the status of the user, and the rooms. */
 import { useCallback, useState, useSyncExternalStore } from 'react';
-import { useClientEvent, useConnectionState, useStatus } from 'switchboard-client/react';
+import { useClientEvent, useConnectionState, useEvents, useStatus } from 'switchboard-client/react';
 import type { Room, Session } from './api.js';
 import { Form } from './form.js';
 import { RoomPane } from './room.js';
@@ -20,10 +20,7 @@ export function Chat({ session: { user, rooms }, reload }: ChatProps) {
   const isVisible = useSyncExternalStore(watchVisibility, () => !document.hidden);
   useStatus(isAway || !isVisible ? 'away' : null);
 
-  // A push with `from` comes from another page, which must not speak for the back end.
-  useClientEvent('push', ({ event, from }) => {
-    if (!from && event === 'rooms') reload();
-  });
+  useEvents({ rooms: reload });
   useClientEvent('connected', ({ resumed }) => {
     if (!resumed) reload();
   });

@@ -31,10 +31,9 @@ export function RoomPane({ room, user, isOpen, isVisible, onUnread }: Props) {
     onSubscribed: async ({ resumed }) => {
       if (!resumed) add(await load<Message[]>(`${path}/messages`));
     },
-    // The gateway sets `from` on everything that a page publishes, so no page can forge a message.
-    onPush: ({ event, data, from }) => {
-      if (!from && event === 'message') add([data as Message]);
-      if (from && event === 'typing' && mayType(from.user)) setTyping(from.user, data === true);
+    events: { message: (data) => add([data as Message]) },
+    onPublication: ({ event, data, from }) => {
+      if (event === 'typing' && mayType(from.user)) setTyping(from.user, data === true);
     },
   });
   const signalTyping = useTypingSignal((isTyping) => publish('typing', isTyping, { volatile: true }));
@@ -72,8 +71,8 @@ function useReadMark(room: Room, inView = 0): number {
   const [latest, setLatest] = useState(0);
   const read = Math.max(room.read, latest);
 
-  useClientEvent('push', ({ event, data, from }) => {
-    if (from || event !== 'read') return;
+  useClientEvent('push', ({ event, data }) => {
+    if (event !== 'read') return;
     const { topic, id } = data as { topic: string; id: number };
     if (topic === room.topic) setLatest((known) => Math.max(known, id));
   });

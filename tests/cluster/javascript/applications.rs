@@ -1,10 +1,16 @@
-//! Tests in `clients/js/test` that need a cluster with client tokens.
+//! Tests in `clients/js/test` that need a cluster with client authentication.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde_json::json;
+use axum::http::StatusCode;
+use axum::response::Html;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
 use tokio::process::Command;
+use tokio::task::JoinSet;
 
 use super::program::built;
 use super::urls;
@@ -54,6 +60,10 @@ async fn run_script(
         "browser": browser,
         "patienceMs": patience().as_millis(),
     });
+    run_described(folder, script, &description).await;
+}
+
+async fn run_described(folder: &Path, script: &str, description: &Value) {
     let mut node = Command::new("node");
     node.arg(script)
         .current_dir(folder)
@@ -125,4 +135,50 @@ async fn pages_use_event_streams_through_proxies_that_block_websockets() {
         Some(browser),
     )
     .await;
+}
+
+/// Authorization service that takes the cookie for a login.
+async fn authorize_by_cookie(Json(asked): Json<Value>) -> Result<Json<Value>, StatusCode> {
+    if asked["cookie"] == "session=of-alice" {
+        Ok(Json(json!({ "sub": "alice" })))
+    } else {
+        Err(StatusCode::UNAUTHORIZED)
+    }
+}
+
+/// `gw-1` has the default settings, and `gw-2` lists the origin of the site. A cookie belongs to a
+/// host whatever the port, so the site shares the IP address of `gw-2`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_foreign_page_does_not_connect_with_the_cookie_of_its_visitor() {
+    let (Some(folder), Some(browser)) = (built().await, chromium()) else {
+        return;
+    };
+    let mut cluster = Cluster::found(1);
+
+    let address = format!("{}:0", cluster.gateway_ip("gw-2"));
+    let listener = TcpListener::bind(address).await.unwrap();
+    let site = format!("http://{}", listener.local_addr().unwrap());
+    let routes = Router::new()
+        .route(
+            "/",
+            get(async || Html("<!doctype html><title>site</title>")),
+        )
+        .route("/authorize", post(authorize_by_cookie));
+    let mut service = JoinSet::new();
+    service.spawn(async move { axum::serve(listener, routes).await });
+
+    let url = format!("{site}/authorize");
+    let listing = ["--connect-url", &url, "--client-allowed-origins", &site];
+    cluster.start_node(1).await;
+    cluster.start_gateway_with("gw-1", &listing[..2]).await;
+    cluster.start_gateway_with("gw-2", &listing).await;
+    cluster.wait_ready().await;
+
+    let description = json!({
+        "urls": urls(&cluster),
+        "site": site,
+        "browser": browser,
+        "patienceMs": patience().as_millis(),
+    });
+    run_described(&folder, "target/cookies.cluster.js", &description).await;
 }

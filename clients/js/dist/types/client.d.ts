@@ -47,7 +47,7 @@ export declare class Switchboard<Events = Untyped> extends Emitter<ClientEvents<
     reset(identity?: Identity<UserId>): void;
     /**
      * Replaces the token and its rights by this token of the same user, or by one of `getToken`. The
-     * connection and its subscriptions stay.
+     * connection stays, and so do the subscriptions and followed users that the new token allows.
      */
     refresh(token?: string): Promise<void>;
     /** Waits until the client is connected. */
@@ -59,9 +59,9 @@ export declare class Switchboard<Events = Untyped> extends Emitter<ClientEvents<
      */
     send(event: string, data?: unknown, options?: SendOptions): Promise<unknown>;
     /**
-     * Sends a message to the other subscribers of a topic that the token's claim `publish` allows.
-     * Gives `true` when the gateways have it. Gives `false` if some gateways or connections did not
-     * take it, or if a volatile message is dropped or fails.
+     * Sends a `publication` to the other subscribers of a topic that the token's claim `publish`
+     * allows. Gives `true` when the gateways have it. Gives `false` if some gateways or connections
+     * did not take it, or if a volatile message is dropped or fails.
      */
     publish<Name extends EventName<Events>>(topic: string, event: Name, ...rest: PublishArguments<EventData<Events, Name>>): Promise<boolean>;
     /**
@@ -70,8 +70,8 @@ export declare class Switchboard<Events = Untyped> extends Emitter<ClientEvents<
      */
     setStatus(data: unknown): void;
     /**
-     * Calls `listener` for the pushes with this event name, to the user or to any topic. Returns a
-     * function that ends this.
+     * Calls `listener` for the pushes of services with this event name, to the user or to any topic.
+     * Returns a function that ends this.
      */
     onEvent<Name extends EventName<Events>>(event: Name, listener: PushListener<EventData<Events, Name>>): () => void;
     /**

@@ -1,5 +1,5 @@
 /** Listeners for one event name, and the types that an application's event map gives to pushes. */
-import type { Push, SendOptions } from './types.cjs';
+import type { Publication, Push, SendOptions } from './types.cjs';
 /**
  * Event map of a program that has none: every name is allowed, and its data is `unknown`. A client
  * with an event map is assignable to a client without one.
@@ -12,6 +12,10 @@ export type EventData<Events, Name> = unknown extends Events ? unknown : Events[
 /** Push of any event in the map. A check of its `event` narrows its `data`. */
 export type PushOf<Events> = unknown extends Events ? Push : {
     [Name in keyof Events & string]: Push<Events[Name], Name>;
+}[keyof Events & string];
+/** Publication of any event in the map. A check of its `event` narrows its `data`. */
+export type PublicationOf<Events> = unknown extends Events ? Publication : {
+    [Name in keyof Events & string]: Publication<Events[Name], Name>;
 }[keyof Events & string];
 /** Arguments of `publish` after the event name. The data is optional if its type allows that. */
 export type PublishArguments<Data> = undefined extends Data ? [data?: Data, options?: SendOptions] : [data: Data, options?: SendOptions];

@@ -2,7 +2,7 @@
 import { type ReactElement, type ReactNode } from 'react';
 import type { Switchboard } from './client.js';
 import type { SwitchboardError } from './errors.js';
-import type { PushListeners, PushOf, Untyped } from './events.js';
+import type { PublicationOf, PushListeners, PushOf, Untyped } from './events.js';
 import type { Subscription } from './subscription.js';
 import type { ClientEvents, Continuity, GapEvent, Handler, Member, MembersEvent, State } from './types.js';
 import type { SubscribeOptions, SubscriptionState, SyncedEvent, UserId } from './types.js';
@@ -32,6 +32,8 @@ export interface UseSubscriptionOptions<Events = Untyped, Status = Untyped, Meta
     onPush?: ((push: PushOf<Events>) => unknown) | undefined;
     /** Listeners for the pushes of the topic, by event name. */
     events?: PushListeners<Events> | undefined;
+    /** Listener for the messages that other clients publish to the topic. */
+    onPublication?: ((publication: PublicationOf<Events>) => unknown) | undefined;
     /** Pushes arrive from now on. Without `resumed`, the component loads the state of the topic. */
     onSubscribed?: ((event: Continuity) => unknown) | undefined;
     onMembers?: ((event: MembersEvent<Status, Meta>) => unknown) | undefined;

@@ -15,7 +15,10 @@ export declare class Subscription<Events = Untyped, Status = Untyped, Meta = Unt
     /** Round of the topic to which the handle belongs, or -1 after its release. */
     private _round;
     get state(): SubscriptionState;
-    /** Calls `listener` for the pushes with this event name. Returns a function that ends this. */
+    /**
+     * Calls `listener` for the pushes of services with this event name. Returns a function that ends
+     * this.
+     */
     onEvent<Name extends EventName<Events>>(event: Name, listener: PushListener<EventData<Events, Name>>): () => void;
     /** Sends a message to the other subscribers of the topic, as `publish` of the client does. */
     publish<Name extends EventName<Events>>(event: Name, ...rest: PublishArguments<EventData<Events, Name>>): Promise<boolean>;

@@ -1,6 +1,6 @@
 /** Options and events of the client. */
 import type { SwitchboardError } from './errors.js';
-import type { PushOf, Untyped } from './events.js';
+import type { PublicationOf, PushOf, Untyped } from './events.js';
 /** Constructor of WebSockets, as in browsers and in the package `ws`. */
 export type WebSocketConstructor = new (url: string, protocols?: string | string[]) => {
     send(data: string): void;
@@ -27,7 +27,7 @@ export interface Identity<User extends UserId = string> {
     /** User ID. With a token, the token names the user. */
     user?: User;
     token?: string;
-    /** Data about this client, which lookups and presence show. */
+    /** Data about a client without authentication, which lookups and presence show. */
     meta?: Record<string, unknown>;
 }
 /** Place for the resume state, such as `sessionStorage`. */
@@ -81,9 +81,9 @@ export interface Options<User extends UserId = string> extends Identity<User> {
     fetch?: typeof fetch;
 }
 export interface SubscribeOptions extends StartOptions {
-    /** Whether the subscription shows the subscribers of the topic. */
+    /** Whether the subscription shows the subscribers. A token needs the claim `presence` for it. */
     presence?: boolean | undefined;
-    /** Token of the same user that allows this topic. */
+    /** Token of the same user with this topic in its claim `topic`. */
     token?: string | undefined;
     /** Returns such a token: before the first request without `token`, and after a refusal. */
     getToken?: ((topic: string) => ReturnType<TokenSource>) | undefined;
@@ -100,7 +100,17 @@ export interface Sender {
     user: string;
     connection: string;
 }
-/** Message from a service, or from a client that has published it. */
+/** Message that another client has published. That client chooses `event` and `data` freely. */
+export interface Publication<Data = unknown, Name = string | undefined> {
+    id: string;
+    event: Name;
+    data: Data;
+    topic: string;
+    from: Sender;
+    /** Whether the sender has published the message as volatile. */
+    volatile: boolean;
+}
+/** Message from a service. */
 export interface Push<Data = unknown, Name = string | undefined> {
     id: string;
     event: Name;
@@ -110,10 +120,6 @@ export interface Push<Data = unknown, Name = string | undefined> {
     seq: number;
     /** Position in the inbox or the topic, if the message is stored. */
     position?: string | undefined;
-    /** Client that has published the message. A push of a service has none. */
-    from?: Sender | undefined;
-    /** Whether the sender has published the message as volatile. */
-    volatile?: boolean | undefined;
     /**
      * Answers the service, if it waits for an acknowledgement. Call it before the listener returns,
      * or before its promise ends.
@@ -185,11 +191,12 @@ export interface ClientEvents<Events = Untyped> extends StreamEvents {
     disconnected: ClosedEvent;
     error: SwitchboardError;
     push: PushOf<Events>;
+    publication: PublicationOf<Events>;
     /** A service has subscribed the client to a topic. */
     subscribed: {
         topic: string;
     };
-    /** A service has unsubscribed the client, or a subscription by a service is lost. */
+    /** A service or a new token has ended a subscription, or one by a service is lost. */
     unsubscribed: {
         topic: string;
     };
@@ -229,6 +236,7 @@ export interface SubscriptionEvents<Events = Untyped, Status = Untyped, Meta = U
         reason: string;
     };
     push: PushOf<Events>;
+    publication: PublicationOf<Events>;
     presence: PresenceEvent<Status, Meta>;
     members: MembersEvent<Status, Meta>;
     error: SwitchboardError;
