@@ -22,9 +22,12 @@ export function can(role) {
   return access.key === null || access.key.roles.some((has) => has === role || has === 'admin');
 }
 
+/** @param {string[]} patterns */
+export const isAll = (patterns) => patterns.length === 1 && patterns[0] === '*';
+
 /** Whether the key reaches all users and topics. */
 export function reachesAll() {
-  return access.key === null || access.key.users.length + access.key.topics.length === 0;
+  return access.key === null || (isAll(access.key.users) && isAll(access.key.topics));
 }
 
 /** Whether the key may see what all apps share. */
@@ -40,8 +43,8 @@ export const current = () => access.key;
 export function reach() {
   const { name = '', users = [], topics = [] } = access.key ?? {};
   const parts = [
-    users.length > 0 && `the users ${users.join(', ')}`,
-    topics.length > 0 && `the topics ${topics.join(', ')}`,
+    users.length > 0 && (isAll(users) ? 'all users' : `the users ${users.join(', ')}`),
+    topics.length > 0 && (isAll(topics) ? 'all topics' : `the topics ${topics.join(', ')}`),
   ];
   return `The key ${name} reaches only ${parts.filter(Boolean).join(' and ')}.`;
 }

@@ -46,7 +46,7 @@ export function page({ signal }) {
         narrow: 'bare',
         cell: (app) => (app.enabled ? mark('good', 'enabled') : mark('warn', 'disabled')),
       },
-      { title: 'Public key', kind: 'wide', cell: ({ key }) => h('code', {}, key) },
+      { title: 'Key for Pusher', kind: 'wide', cell: ({ key }) => (key ? h('code', {}, key) : 'none') },
       { title: 'Users', kind: 'number', cell: ({ id }) => number(loads.get(id)?.users) },
       { title: 'Connections', kind: 'number', cell: (app) => load(app, loads.get(app.id)) },
       { title: 'Action', kind: 'action', cell: (app) => (app.fixed ? 'defined in a file' : buttons(app)) },
@@ -155,10 +155,13 @@ function create(show) {
     verb: 'Create',
     fields: [
       field('Id', id, 'Letters, digits, “_”, “-” and “.”; it never changes'),
+      checkbox({ id: 'pusher', name: 'pusher' }, 'Create a key for clients of Pusher'),
       ...settingFields({ enabled: true }),
     ],
     run: async (form) => {
-      show(await change('POST', 'v1/apps', { id: form.get('id'), ...settingsOf(form) }));
+      // Client events bring a key, unless the request has `pusher: false`.
+      const pusher = form.has('pusher') || undefined;
+      show(await change('POST', 'v1/apps', { id: form.get('id'), pusher, ...settingsOf(form) }));
       return null;
     },
   });

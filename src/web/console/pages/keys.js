@@ -1,5 +1,5 @@
 /** Keys of services. */
-import { current, keyPolicy } from '../access.js';
+import { current, isAll, keyPolicy } from '../access.js';
 import { cached, change, path } from '../api.js';
 import { confirm } from '../confirm.js';
 import { checkbox, field, h, name, plain } from '../dom.js';
@@ -156,9 +156,27 @@ function cutOff(key, list) {
 }
 
 /** @param {Key} key */
-function reaches({ users, topics }) {
-  const all = [...users, ...topics.map((topic) => `topic ${topic}`)];
-  return all.length === 0 ? 'everybody' : all.flatMap((pattern, index) => [index > 0 && ', ', name(pattern)]);
+function reaches(key) {
+  if (isAll(key.users) && isAll(key.topics)) {
+    return 'everybody';
+  }
+
+  const users = key.users.length > 0 ? key.users.map((user) => `user ${user}`) : ['no user'];
+  const topics = key.topics.length > 0 ? key.topics.map((topic) => `topic ${topic}`) : ['no topic'];
+  return [...users, ...topics].flatMap((pattern, index) => [index > 0 && ', ', name(pattern)]);
+}
+
+/** @param {'users' | 'topics'} kind */
+function patternsInput(kind) {
+  return h('input', { id: `key-${kind}`, name: kind, placeholder: 'acme:*', autocomplete: 'off', spellcheck: 'false' });
+}
+
+/**
+ * @param {FormData} form
+ * @param {'users' | 'topics'} kind
+ */
+function patternsOf(form, kind) {
+  return String(form.get(kind)).split(/\s+/).filter(Boolean);
 }
 
 /** @param {(key: string) => void} show */
@@ -169,19 +187,13 @@ function create(show) {
     return checkbox(box, role, h('span', { class: 'hint' }, what));
   });
   const ttl = h('input', { id: 'ttl', name: 'ttl', placeholder: '90d' });
-  const users = h('input', {
-    id: 'patterns',
-    name: 'users',
-    placeholder: 'acme:*',
-    autocomplete: 'off',
-    spellcheck: 'false',
-  });
 
   const fields = [
     field('Name', id),
     h('fieldset', {}, h('legend', {}, 'Roles'), roles),
     field('Valid for (optional)', ttl, 'Such as 12h or 90d; without it the key has no end'),
-    field('Users (optional)', users, 'Patterns separated by spaces; without any the key reaches everybody'),
+    field('Users (optional)', patternsInput('users'), 'Patterns separated by spaces; * for all'),
+    field('Topics (optional)', patternsInput('topics'), 'An empty field allows none, unless both are empty'),
   ];
 
   return confirm({
@@ -190,11 +202,11 @@ function create(show) {
     verb: 'Create',
     fields,
     run: async (form) => {
-      const patterns = String(form.get('users')).split(/\s+/).filter(Boolean);
       const body = {
         name: form.get('name'),
         roles: form.getAll('roles'),
-        users: patterns,
+        users: patternsOf(form, 'users'),
+        topics: patternsOf(form, 'topics'),
         ttl: form.get('ttl') || null,
       };
       const { key } = await change('POST', 'v1/keys', body);
