@@ -99,6 +99,7 @@ pub use counters::{Counters, DURATION_BOUNDS, Durations};
 #[cfg(feature = "simulation")]
 pub use data_dir::aged::write_aged;
 pub use data_dir::error::StartError;
+pub use data_dir::make_private;
 pub use data_dir::removal_mark::FORMER_DIR;
 pub use data_dir::seed::{revise_seed, write_seed};
 pub use data_dir::stored_id;

@@ -116,9 +116,6 @@ pub trait AccessBackend {
     /// Subscription to the changes of [`Self::keys`] and [`Self::apps`]. It reports a change before
     /// the view shows anything later.
     fn access_changes(&self) -> watch::Receiver<()>;
-
-    /// Whether the cluster has or had an app, as far as this process knows.
-    fn has_had_apps(&self) -> bool;
 }
 
 /// Reads and changes of the directory.

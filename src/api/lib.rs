@@ -75,6 +75,7 @@ pub use open_batches::OpenBatches;
 pub use policy::{AccessPolicy, GoimNodes, KeyPolicy, Origin};
 pub use router::{ApiRouter, router, routers};
 pub use routes::apps::fixed::fixed_app;
+pub use routes::logout::LOGOUT_KEPT_MS;
 pub use routes::users::offline_causes;
 pub use webhook_sender::is_over as webhook_is_over;
 

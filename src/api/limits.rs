@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use switchboard_directory::KeyHash;
 use switchboard_directory::limits::{BATCH_OPS_MAX, DEFAULT_APP};
+use switchboard_runtime::file_changes::Reloadable;
 use switchboard_runtime::net::http::{Destinations, LongTargets, ServeLimits};
 use switchboard_runtime::net::{FileShare, file_shortage};
 use switchboard_wire::peer::FRAME_BYTES_MAX;
@@ -88,6 +90,8 @@ pub struct ApiLimits {
     pub cors_origins: Vec<Origin>,
     /// Rule for the destinations of webhooks and `deliver_url`.
     pub destinations: Arc<Destinations>,
+    /// Keys that open `/metrics` and nothing else, `--metrics-key-file`.
+    pub metrics_keys: Reloadable<Vec<KeyHash>>,
     /// Facts for clients of goim.
     pub goim: GoimNodes,
     /// Limits of the listener.
@@ -141,6 +145,7 @@ impl Default for ApiLimits {
             access: AccessPolicy::default(),
             cors_origins: Vec::new(),
             destinations: Arc::default(),
+            metrics_keys: Vec::new().into(),
             goim: GoimNodes::default(),
             listener: ServeLimits::default(),
         }
@@ -148,6 +153,14 @@ impl Default for ApiLimits {
 }
 
 impl ApiLimits {
+    /// Rule for the webhooks that the keys of apps register. Without keys, apps are no strangers.
+    pub fn app_destinations(&self) -> Arc<Destinations> {
+        if self.access.keys == crate::KeyPolicy::Required {
+            Arc::new(self.destinations.for_apps())
+        } else {
+            Arc::clone(&self.destinations)
+        }
+    }
     /// Connections that the operator has asked for: by their limit, or by more watches than the
     /// default, which take at most half of them.
     pub fn requested_connections(&self) -> Option<usize> {

@@ -35,7 +35,7 @@ impl Default for AccessPolicy {
         Self {
             keys: KeyPolicy::default(),
             open_health: true,
-            open_metrics: true,
+            open_metrics: false,
         }
     }
 }

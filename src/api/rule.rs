@@ -10,7 +10,7 @@ pub(crate) enum Access {
     Open,
     /// Any key, unless health checks are open.
     Health,
-    /// Any key, unless metrics are open.
+    /// The key for metrics, or one with the role `read`, unless metrics are open.
     Metrics,
     /// A key with this role.
     Role(Role),

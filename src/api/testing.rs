@@ -399,10 +399,6 @@ impl AccessBackend for TestBackend {
     fn access_changes(&self) -> watch::Receiver<()> {
         self.access_changes.subscribe()
     }
-
-    fn has_had_apps(&self) -> bool {
-        !self.apps().is_empty()
-    }
 }
 
 impl DirectoryBackend for TestBackend {

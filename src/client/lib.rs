@@ -32,6 +32,7 @@ mod clock;
 #[doc(hidden)]
 pub mod gathering;
 mod http_api;
+mod plain_http;
 mod random;
 #[cfg(feature = "registry")]
 pub mod registry;

@@ -48,6 +48,9 @@ pub const FORMAT_11: u8 = 11;
 /// Format with member rules and their members.
 pub const FORMAT_12: u8 = 12;
 
+/// Format with keys that reach no users or no topics, and with apps that have no key of Pusher.
+pub const FORMAT_13: u8 = 13;
+
 /// Entry of the replicated log, with commands of many gateways. They are applied in order, and all
 /// have the index of the entry as their revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -243,6 +246,8 @@ impl Command {
     /// Log format that the command needs.
     pub fn format(&self) -> u8 {
         match self {
+            Self::PutKey(key) if key.lacks_a_kind() => FORMAT_13,
+            Self::App(AppCommand::Put(app)) if app.pusher_key().is_none() => FORMAT_13,
             Self::AdoptForm4
             | Self::RevokeTokens { .. }
             | Self::ForgetRevocation { .. }

@@ -107,9 +107,9 @@ pub struct ApiKey {
     pub hash: KeyHash,
     /// Allowed requests: at least one role, in order and without duplicates.
     pub roles: Vec<Role>,
-    /// Patterns of user ids, in which `*` matches any characters; empty: all users.
+    /// Patterns of user ids in their [stored form](Self::stored_patterns).
     pub users: Vec<Arc<str>>,
-    /// Patterns of topics; empty: all topics.
+    /// Patterns of topics, in the same form.
     pub topics: Vec<Arc<str>>,
     /// Maximum requests per second at each process; 0: no limit.
     pub rate_per_s: u32,
@@ -139,6 +139,32 @@ impl ApiKey {
         }
     }
 
+    /// Stored form of the patterns of one kind in a limited key. An empty list stands for all names
+    /// there, so a key without patterns gets the empty pattern, which no name fits.
+    pub fn stored_patterns(patterns: Vec<Arc<str>>) -> Vec<Arc<str>> {
+        if patterns.is_empty() {
+            vec!["".into()]
+        } else {
+            patterns
+        }
+    }
+
+    /// Patterns for a stored form: `*` for all names, and none for no name.
+    pub fn full_patterns(stored: &[Arc<str>]) -> Vec<String> {
+        if stored.is_empty() {
+            vec![String::from("*")]
+        } else if fits_nothing(stored) {
+            Vec::new()
+        } else {
+            stored.iter().map(ToString::to_string).collect()
+        }
+    }
+
+    /// Whether the key reaches no users or no topics.
+    pub(super) fn lacks_a_kind(&self) -> bool {
+        fits_nothing(&self.users) || fits_nothing(&self.topics)
+    }
+
     /// Size of the texts, in bytes.
     pub fn bytes(&self) -> usize {
         let patterns = self.users.iter().chain(&self.topics);
@@ -149,9 +175,14 @@ impl ApiKey {
         scope::is_valid(&self.name, is_name)
             && !self.roles.is_empty()
             && self.roles.is_sorted_by(|one, next| one < next)
-            && are_patterns(&self.users)
-            && are_patterns(&self.topics)
+            && [&self.users, &self.topics]
+                .iter()
+                .all(|stored| fits_nothing(stored) || are_patterns(stored))
     }
+}
+
+fn fits_nothing(stored: &[Arc<str>]) -> bool {
+    matches!(stored, [only] if only.is_empty())
 }
 
 /// Whether a list of patterns is within its limits.

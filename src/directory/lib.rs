@@ -66,8 +66,9 @@ pub use attachments::{AttachRefused, Attachment, AttachmentCommand, AttachmentId
 pub use audit::AuditRecord;
 pub use command::{
     Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORMAT_3, FORMAT_4, FORMAT_5,
-    FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11, FORMAT_12, GatewayAddresses,
-    Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, UrlOwner, Whom,
+    FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11, FORMAT_12, FORMAT_13,
+    GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, UrlOwner,
+    Whom,
 };
 pub use connection_map::ConnectionMap;
 pub use ids::{ConnectionId, Epoch, NotAConnectionId, Revision, Serial};

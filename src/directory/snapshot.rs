@@ -36,7 +36,8 @@ use super::attachments::Attachment;
 use super::audit::AuditRecord;
 use super::bans::BanEntry;
 use super::command::{
-    FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_8, FORMAT_9, FORMAT_11, FORMAT_12, Reason,
+    FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_8, FORMAT_9, FORMAT_11, FORMAT_12, FORMAT_13,
+    Reason,
 };
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::keys::{ApiKey, KeyHash};
@@ -56,7 +57,7 @@ pub(super) const MAGIC: &[u8; 8] = b"SWBDSNAP";
 
 /// Newest format. A state that does not need this format is written in an older one, which earlier
 /// releases read.
-pub(super) const FORMAT: u32 = FORMAT_12 as u32;
+pub(super) const FORMAT: u32 = FORMAT_13 as u32;
 
 /// Oldest readable format.
 const FORMAT_OLDEST: u32 = FORMAT_3 as u32;

@@ -113,10 +113,6 @@ impl AccessBackend for GatewayBackend {
     fn access_changes(&self) -> watch::Receiver<()> {
         self.directory.access_changes().subscribe()
     }
-
-    fn has_had_apps(&self) -> bool {
-        self.directory.apps().is_in_use()
-    }
 }
 
 impl DirectoryBackend for GatewayBackend {

@@ -46,6 +46,7 @@ use crate::session::registrar::{Registrar, RegistrarChannels};
 use crate::session::{ExitReason, SessionKeeper};
 use crate::settings::{CLIENT_PATH, Settings, StartError};
 use crate::table::ConnectionTable;
+use crate::tokens::TOKEN_BYTES_MAX;
 use crate::upstream::Upstream;
 use crate::{destinations, drain, removed_apps, watchdog};
 
@@ -219,6 +220,9 @@ impl Listeners {
             is_draining: Some(driver.table().draining.follow()),
             proxies: settings.proxies.clone(),
             connections_setting: "handshakes_max",
+            // A token may stand in the query or in a header.
+            uri_bytes_max: of_api.uri_bytes_max + TOKEN_BYTES_MAX,
+            header_bytes_max: of_api.header_bytes_max + TOKEN_BYTES_MAX,
             idle_timeout: settings.api.listener.header_timeout,
             ..of_api.clone()
         };

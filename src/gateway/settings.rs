@@ -54,6 +54,8 @@ pub struct Settings {
     pub client_paths: Vec<String>,
     /// Whether only clients of the Pusher protocol are served, `--pusher-only`.
     pub pusher_only: bool,
+    /// Whether clients without credentials may come from other machines, `--anonymous-clients`.
+    pub anonymous_clients: bool,
     /// Address of the listener for services, `--listen-api`.
     pub listen_api: String,
     /// Address of the listener for other processes of the cluster, `--listen-peer`.
@@ -309,6 +311,7 @@ impl Default for Settings {
             replica: ReplicaMode::default(),
             policy: Policy::multi(16),
             pusher_only: false,
+            anonymous_clients: false,
             tokens: None,
             origins: None,
             goim: None,

@@ -36,6 +36,7 @@ use crate::app_upkeep::AppUpkeep;
 use crate::backfill::Backfill;
 use crate::backfill::link::SegmentServer;
 use crate::backup_schedule::BackupTask;
+use crate::changes::expiry::ChangeExpiry;
 use crate::changes::files::SegmentFiles;
 use crate::changes::hub::WatchHub;
 use crate::feed::Feeds;
@@ -303,6 +304,7 @@ impl Components {
         tasks.spawn(self.readiness.clone().keep_probing());
         tasks.spawn(settle(Arc::clone(&self.hub)));
         tasks.spawn(self.backfill().run());
+        tasks.spawn(self.change_expiry().run());
         tasks.spawn(hashes.run(process()));
         tasks.spawn(relay::keep_resolving(others.routes().clone(), state()));
 
@@ -436,12 +438,14 @@ impl Components {
     }
 
     fn webhooks(&self, feeds: Arc<Feeds>) -> Webhooks {
+        let of_apps = http::Client::to_callers(self.settings.api.app_destinations())
+            .decrypting(self.settings.secrets.clone());
         Webhooks::new(
             Arc::clone(&self.state),
             self.leases.clone(),
             self.proposals.clone(),
             feeds,
-            self.to_callers(),
+            [self.to_callers(), of_apps],
             self.webhook_secrets(),
             self.settings.webhook_dead_after,
         )
@@ -494,6 +498,15 @@ impl Components {
             hub: Arc::clone(&self.hub),
             files: Arc::clone(&self.files),
             others: self.others.clone(),
+        }
+    }
+
+    fn change_expiry(&self) -> ChangeExpiry {
+        ChangeExpiry {
+            raft: self.raft.clone(),
+            hub: Arc::clone(&self.hub),
+            files: Arc::clone(&self.files),
+            age_max: self.settings.retain_age,
         }
     }
 

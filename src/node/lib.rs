@@ -65,6 +65,7 @@ mod webhook_secrets;
 mod webhooks;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
+pub use switchboard_raft::make_private;
 pub use testing::{LoneFilter, LoneNode};
 
 use std::io;

@@ -70,6 +70,8 @@ pub struct Settings {
     pub retain_events: usize,
     /// Maximum memory of these changes, in estimated bytes. The first limit reached applies.
     pub retain_bytes: u64,
+    /// Maximum age of these changes.
+    pub retain_age: Duration,
     /// Maximum proposals that wait for a log entry while this node leads. Further ones are refused
     /// at once, as overload, before they cost anything.
     pub proposals_max: usize,
@@ -136,6 +138,7 @@ impl Default for Settings {
             disk_reserve: log.limits.disk_reserve_bytes,
             retain_events: 1_000_000,
             retain_bytes: 256 << 20,
+            retain_age: Duration::from_secs(30 * 24 * 3600),
             proposals_max: 8192,
             memberships_max: MEMBERSHIPS_MAX_DEFAULT,
             api: ApiLimits::default(),

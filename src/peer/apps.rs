@@ -13,7 +13,8 @@ use switchboard_wire::watch::AppChanges;
 /// All apps of the directory. Without a connection to the directory, the latest known apps stay.
 #[derive(Debug, Default)]
 pub struct AppReplica {
-    incoming: Lock<IncomingApps>,
+    /// Apps according to the current watch.
+    incoming: Lock<Apps>,
     /// Latest complete set of apps, which readers get.
     published: watch::Sender<Apps>,
     has_published: AtomicBool,
@@ -21,23 +22,15 @@ pub struct AppReplica {
     starts: ReadMostly<BTreeMap<Arc<str>, Revision>>,
 }
 
-#[derive(Debug, Default)]
-struct IncomingApps {
-    /// Apps according to the current watch.
-    apps: Apps,
-    /// Revision of [`AppReplica::published`].
-    published_revision: Revision,
-}
-
 impl AppReplica {
     /// Applies a frame of a watch.
     pub(crate) fn apply(&self, frame: AppChanges) {
         let mut incoming = self.incoming.lock();
         if frame.anew {
-            incoming.apps = Apps::default();
+            *incoming = Apps::default();
         }
         for change in frame.changes {
-            incoming.apps.change(change);
+            incoming.change(change);
         }
 
         // Readers keep the former apps until the last frame of a list has arrived.
@@ -47,10 +40,9 @@ impl AppReplica {
 
         // The first apps that a process gets may be of any age.
         if self.has_published.swap(true, Ordering::Relaxed) {
-            self.record_starts(&incoming.apps);
+            self.record_starts(&incoming);
         }
-        incoming.published_revision = frame.revision;
-        self.published.send_replace(incoming.apps.clone());
+        self.published.send_replace(incoming.clone());
     }
 
     /// Records the start of the apps that are not among the published ones.
@@ -79,11 +71,6 @@ impl AppReplica {
             .read()
             .get(id)
             .is_some_and(|start| *start > revision)
-    }
-
-    /// Whether the cluster has or had an app.
-    pub fn is_in_use(&self) -> bool {
-        self.incoming.lock().published_revision > 0
     }
 
     /// Current apps. They are at least as new as the changes that the watch has delivered.
@@ -123,12 +110,10 @@ mod tests {
         assert_eq!(apply(false, false, 9, &["b"]), 2);
         assert_eq!(apply(true, true, 12, &["a"]), 2);
         assert_eq!(apply(false, false, 12, &["b", "c"]), 3);
-        assert!(replica.is_in_use());
         assert_eq!(
             apply(true, false, 0, &[]),
             0,
             "a backup from before the first app was restored"
         );
-        assert!(!replica.is_in_use());
     }
 }

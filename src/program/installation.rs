@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 use switchboard_runtime::secrets::random_text;
+use switchboard_runtime::signature::random_secret;
 use tempfile::NamedTempFile;
 
 use crate::file_owner::OwnerChange;
@@ -18,6 +19,12 @@ pub(crate) const FIRST_KEY: &str = "first.key";
 
 /// File with the secret that signs tokens of clients.
 pub(crate) const TOKEN_SECRET: &str = "token.secret";
+
+/// File with the secret that signs requests to the authorization and upstream services.
+pub(crate) const UPSTREAM_SECRET: &str = "upstream.secret";
+
+/// File with the key for Prometheus.
+pub(crate) const METRICS_KEY: &str = "metrics.key";
 
 /// Folder of the node in the data directory of `serve`. It lies beside the secrets, because a
 /// restore needs an empty directory.
@@ -38,9 +45,14 @@ pub(crate) fn is_restored(dir: &Path) -> bool {
     dir.join("seed").exists()
 }
 
-/// Text of a new file with a secret.
-pub(crate) fn new_secret() -> String {
-    random_text() + "\n"
+/// Text of the new file with this name.
+pub(crate) fn new_secret(name: &str) -> String {
+    let secret = if name == UPSTREAM_SECRET {
+        random_secret()
+    } else {
+        random_text()
+    };
+    secret + "\n"
 }
 
 /// Writes a file that only its owner can read, unless the file exists. Creates missing folders for

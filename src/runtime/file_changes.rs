@@ -79,6 +79,11 @@ impl<T> Reloadable<T> {
         Ok(Self(Arc::new(Shared { value, source })))
     }
 
+    /// Whether the value comes from files.
+    pub fn has_files(&self) -> bool {
+        self.0.source.is_some()
+    }
+
     /// Latest value that could be read.
     pub fn current(&self) -> Arc<T> {
         Arc::clone(&self.0.value.read())

@@ -5,8 +5,9 @@
 //! are accepted. No key is used for two purposes: each purpose has keys of its own, derived with
 //! HKDF-SHA-256.
 //!
-//! Stored texts of release 0.2.0 may be encrypted with a comment, which that release took for a
-//! secret. So the key of a comment decrypts, but it encrypts nothing and authenticates nobody.
+//! Stored texts may be encrypted with a line that an earlier release took for a secret, or that an
+//! operator has commented out. So a line with a comment decrypts, but it encrypts nothing and
+//! authenticates nobody.
 
 use std::fmt;
 use std::fs::OpenOptions;
@@ -21,14 +22,8 @@ use ring::{aead, hkdf};
 
 use crate::lock::Lock;
 use crate::random;
-use crate::secret_file::is_filler;
-use crate::text_file::{TextFileError, read_text};
-
-/// Shortest secret, in characters: 128 random bits as hexadecimal digits.
-pub const SECRET_CHARS_MIN: usize = 32;
-
-/// Maximum secrets at once.
-const SECRETS_MAX: usize = 16;
+use crate::secret_file::{SECRET_BYTES_MIN, SecretFile, SecretFileError};
+use crate::text_file::read_text;
 
 /// Start of a sealed text.
 const SEALED_PREFIX: &str = "swsealed1:";
@@ -40,45 +35,9 @@ const SALT: &[u8] = b"switchboard cluster secret v1";
 /// Key of 32 bytes for one purpose.
 pub type DerivedKey = [u8; 32];
 
-/// Reason why a secret can't be used.
-#[derive(Debug, thiserror::Error)]
-pub enum SecretsError {
-    /// A file can't be read.
-    #[error(transparent)]
-    Read(#[from] TextFileError),
-    /// The files contain no secret.
-    #[error("{} holds no secret, and a comment is none: write one line, such as the output of `openssl rand -hex 32`", path.display())]
-    Empty {
-        /// The first file.
-        path: PathBuf,
-    },
-    /// A secret is too short.
-    #[error(
-        "the secret in line {line} of {} has {chars} characters, and needs {SECRET_CHARS_MIN}: `openssl rand -hex 32` prints one",
-        path.display()
-    )]
-    Short {
-        /// The file.
-        path: PathBuf,
-        /// Number of the line, from 1.
-        line: usize,
-        /// Length of the secret.
-        chars: usize,
-    },
-    /// A file has a key or certificate, whose first lines everybody knows.
-    #[error("{} holds a key or certificate in PEM, and no secret: `openssl rand -hex 32` prints one", path.display())]
-    Pem {
-        /// The file.
-        path: PathBuf,
-    },
-    /// There are too many secrets.
-    #[error("there are {0} secrets; at most {SECRETS_MAX} can be accepted at once")]
-    TooMany(usize),
-}
-
 /// Shared secrets of a cluster, read from files.
 pub struct ClusterSecrets {
-    files: Vec<PathBuf>,
+    files: Vec<SecretFile>,
     lines: Lock<Arc<SecretLines>>,
 }
 
@@ -86,7 +45,7 @@ pub struct ClusterSecrets {
 #[derive(Default, PartialEq, Eq)]
 struct SecretLines {
     secrets: Vec<String>,
-    /// Comments that are as long as a secret.
+    /// Texts that only decrypt.
     comments: Vec<String>,
 }
 
@@ -100,15 +59,17 @@ impl fmt::Debug for ClusterSecrets {
 }
 
 impl ClusterSecrets {
-    /// Reads the secrets: every line of every file, except for empty ones and comments.
+    /// Reads the secrets of all files.
     ///
     /// # Errors
-    /// If a file can't be read, or a secret is too short.
-    pub fn read(files: &[PathBuf]) -> Result<Self, SecretsError> {
-        Ok(Self {
-            files: files.to_vec(),
-            lines: Lock::new(read(files)?),
-        })
+    /// If a file can't be read or has an unfit line, or if there is no secret.
+    pub fn read(paths: &[PathBuf]) -> Result<Self, SecretFileError> {
+        let files: Vec<_> = paths
+            .iter()
+            .map(|path| SecretFile::of_several(path))
+            .collect();
+        let lines = Lock::new(read(&files)?);
+        Ok(Self { files, lines })
     }
 
     /// Reads the files again. Returns whether the secrets have changed. After an error the former
@@ -116,7 +77,7 @@ impl ClusterSecrets {
     ///
     /// # Errors
     /// As in [`Self::read`].
-    pub fn reload(&self) -> Result<bool, SecretsError> {
+    pub fn reload(&self) -> Result<bool, SecretFileError> {
         let fresh = read(&self.files)?;
         let mut lines = self.lines.lock();
         let has_changed = *lines != fresh;
@@ -233,42 +194,34 @@ impl fmt::Debug for Plaintext {
     }
 }
 
-fn read(files: &[PathBuf]) -> Result<Arc<SecretLines>, SecretsError> {
+fn read(files: &[SecretFile]) -> Result<Arc<SecretLines>, SecretFileError> {
     let mut lines = SecretLines::default();
-    for path in files {
-        for (index, line) in read_text(path)?.lines().map(str::trim).enumerate() {
-            if line.starts_with("-----BEGIN ") {
-                return Err(SecretsError::Pem { path: path.clone() });
-            }
-
-            if !line.is_empty() && !is_filler(line) {
-                lines.secrets.push(checked(path, index + 1, line)?);
-            } else if line.chars().count() >= SECRET_CHARS_MIN && lines.comments.len() < SECRETS_MAX
-            {
-                lines.comments.push(line.to_owned());
-            }
-        }
+    for file in files {
+        let text = read_text(file.path())?;
+        lines.secrets.extend(file.parse(&text)?);
+        lines.comments.extend(former_secrets(&text));
     }
 
-    match lines.secrets.len() {
-        0 => Err(SecretsError::Empty {
-            path: files.first().cloned().unwrap_or_default(),
-        }),
-        count if count > SECRETS_MAX => Err(SecretsError::TooMany(count)),
-        _ => Ok(Arc::new(lines)),
-    }
-}
-
-fn checked(path: &Path, line: usize, secret: &str) -> Result<String, SecretsError> {
-    let chars = secret.chars().count();
-    if chars < SECRET_CHARS_MIN {
-        return Err(SecretsError::Short {
-            path: path.to_owned(),
-            line,
-            chars,
+    if lines.secrets.is_empty() {
+        let path = files.first().map(|file| file.path().to_owned());
+        return Err(SecretFileError::Empty {
+            path: path.unwrap_or_default(),
         });
     }
-    Ok(secret.into())
+    Ok(Arc::new(lines))
+}
+
+/// Lines with a comment, each as it is and without a leading `#`.
+fn former_secrets(text: &str) -> impl Iterator<Item = String> {
+    let lines = text
+        .lines()
+        .map(str::trim)
+        .filter(|line| line.contains('#'));
+    lines
+        .flat_map(|line| [Some(line), line.strip_prefix('#').map(str::trim)])
+        .flatten()
+        .filter(|line| line.len() >= SECRET_BYTES_MIN)
+        .map(str::to_owned)
 }
 
 fn derive(secret: &str, purpose: &str) -> DerivedKey {
@@ -294,8 +247,8 @@ fn cipher(key: &DerivedKey) -> aead::LessSafeKey {
 mod tests {
     use super::*;
 
-    const FIRST: &str = "first 0123456789abcdef0123456789abcdef";
-    const SECOND: &str = "second 0123456789abcdef0123456789abcdef";
+    const FIRST: &str = "first-0123456789abcdef0123456789abcdef";
+    const SECOND: &str = "second-0123456789abcdef0123456789abcdef";
     const COMMENT: &str = "# managed by our configuration tool, do not edit";
 
     fn file(text: &str) -> tempfile::NamedTempFile {
@@ -369,6 +322,14 @@ mod tests {
                 })
             );
         }
+    }
+
+    #[test]
+    fn a_secret_that_is_commented_out_only_decrypts() {
+        let sealed = secrets(&file(FIRST)).seal("apps", "hush");
+        let here = secrets(&file(&format!("#{FIRST}\n{SECOND}")));
+        assert_eq!(here.keys("peers").len(), 1);
+        assert_eq!(here.open("apps", &sealed).unwrap().text, "hush");
     }
 
     #[test]

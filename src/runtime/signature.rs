@@ -46,6 +46,14 @@ const SIGNATURE: HeaderName = HeaderName::from_static("webhook-signature");
 
 type Key = Hmac<Sha256>;
 
+/// New secret in the form that all libraries read alike.
+pub fn random_secret() -> String {
+    format!(
+        "{ENCODED_PREFIX}{}",
+        STANDARD.encode(crate::random::secret())
+    )
+}
+
 /// Keys of a secret. They sign like the secret, and are short however long the secret is.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SigningKeys {

@@ -21,6 +21,9 @@ pub struct ResumeOffer {
     pub with_presence: Vec<Arc<str>>,
     /// Decisions about the topics so far.
     pub decisions: TopicDecisions,
+    /// Topics whose decisions also allow presence.
+    #[serde(skip_serializing_if = "is_default")]
+    pub authorized_presence: Vec<Arc<str>>,
 }
 
 /// Messages that a client missed while it was detached.

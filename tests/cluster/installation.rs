@@ -1,5 +1,7 @@
 //! Installations from `init` and `serve`, and the growth of one machine to three nodes.
 
+mod rights;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

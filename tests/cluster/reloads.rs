@@ -12,6 +12,8 @@ use tokio::sync::mpsc;
 
 use crate::harness::{Cluster, Process, Socket, eventually, in_time};
 
+use crate::security::sign;
+
 const OLD: &str = "0123456789abcdef0123456789abcdef-old";
 const NEW: &str = "0123456789abcdef0123456789abcdef-new";
 
@@ -114,15 +116,42 @@ async fn a_public_key_changes_without_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_secret_with_several_lines_keeps_working_and_no_heading_becomes_one() {
-    let heading = "-----BEGIN-SECRET-OF-THE-CHAT-APPLICATION-----";
-    let text = format!("{heading}\n{OLD}\n");
-    let cluster = start("--client-token-hmac-secret-file", &text, &[]).await;
-    let tokens = [
-        mint(&cluster, "--secret-file", &text).await,
-        mint(&cluster, "--secret-file", heading).await,
-    ];
-    assert_eq!(admitted(&cluster, &tokens).await, [true, false]);
+async fn no_comment_signs_and_an_unfit_line_keeps_the_keys_in_use() {
+    let comment = format!("#{NEW}");
+    let cluster = start(
+        "--client-token-hmac-secret-file",
+        &format!("{comment}\n{OLD}"),
+        &[],
+    )
+    .await;
+    let token = |secret: &str| sign(secret, json!({ "sub": "alice" }));
+    assert_eq!(
+        admitted(&cluster, &[token(OLD), token(&comment)]).await,
+        [true, false]
+    );
+
+    let gateway = cluster.gateway("gw-1");
+    let file = cluster.file("keys");
+    let tokens = [token(OLD), token(NEW)];
+    let wide: String = NEW.chars().flat_map(|c| [c, '\0']).collect();
+    for (text, line) in [
+        (format!("{OLD}\n{}", &NEW[..24]), 2),
+        (format!("{OLD}\n\n{wide}"), 3),
+        (format!("{OLD}{NEW}\n"), 1),
+        (format!("{OLD}\n;{NEW}"), 2),
+    ] {
+        replace(gateway, &file, &text, &format!("line {line} of")).await;
+        assert_eq!(admitted(&cluster, &tokens).await, [true, false], "{text:?}");
+    }
+
+    replace(
+        gateway,
+        &file,
+        &format!("{OLD}\n{NEW}  # since January"),
+        "have changed",
+    )
+    .await;
+    assert_eq!(admitted(&cluster, &tokens).await, [true, true]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

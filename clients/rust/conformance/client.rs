@@ -152,6 +152,7 @@ impl Client {
                 message.written();
                 return Ok(());
             }
+            Event::Published(message) => frame_of("published", &message),
             Event::Call(call) => {
                 let fields = CallFields {
                     id: call.id(),

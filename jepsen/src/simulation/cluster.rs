@@ -414,6 +414,7 @@ impl Cluster {
             cluster: CLUSTER.to_owned(),
             directory: self.peer_addresses(),
             listen_clients: address(host, CLIENTS).to_string(),
+            anonymous_clients: true,
             listen_api: address(host, GATEWAY_API).to_string(),
             listen_peer: address(host, 8201).to_string(),
             policy: self.shape.policy(at),

@@ -146,9 +146,31 @@ pub fn stored_id(data_dir: &Path, autopilot: bool) -> Option<NodeId> {
     Some(identity.id)
 }
 
+/// Creates a directory if it is missing, and closes it to other users.
+///
+/// # Errors
+/// Those of the system. A directory of another owner, such as a mounted volume, keeps its mode.
+pub fn make_private(dir: &Path) -> io::Result<()> {
+    use std::os::unix::fs::PermissionsExt;
+
+    /// Mark of a directory that all users share, such as /tmp.
+    const STICKY: u32 = 0o1000;
+
+    std::fs::create_dir_all(dir)?;
+    let mode = dir.metadata()?.permissions().mode();
+    if mode.trailing_zeros() >= 6 || mode & STICKY != 0 {
+        return Ok(());
+    }
+
+    if let Err(error) = std::fs::set_permissions(dir, PermissionsExt::from_mode(0o700)) {
+        tracing::debug!(dir = %dir.display(), %error, "only the folders in this directory are private");
+    }
+    Ok(())
+}
+
 fn make_dirs(dirs: &[&PathBuf]) -> Result<(), StartError> {
     for dir in dirs {
-        std::fs::create_dir_all(dir).map_err(|source| StartError::Io {
+        make_private(dir).map_err(|source| StartError::Io {
             path: (*dir).clone(),
             source,
         })?;

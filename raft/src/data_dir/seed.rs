@@ -53,7 +53,7 @@ pub fn write_seed(
     index: u64,
     frozen: &dyn FrozenState,
 ) -> io::Result<()> {
-    std::fs::create_dir_all(dir)?;
+    super::make_private(dir)?;
     if std::fs::read_dir(dir)?.next().is_some() {
         return Err(io::Error::new(
             io::ErrorKind::DirectoryNotEmpty,

@@ -186,14 +186,17 @@ impl Caller {
         let mut limits = Vec::new();
         if let Some(key) = &self.key {
             for (kind, patterns) in [("users", &key.users), ("topics", &key.topics)] {
-                if !patterns.is_empty() {
-                    limits.push(format!("{kind} {}", patterns.join(", ")));
-                }
+                limits.push(match &*ApiKey::full_patterns(patterns) {
+                    [] => format!("no {kind}"),
+                    patterns => format!("{kind} {}", patterns.join(", ")),
+                });
             }
         }
         let limits = limits.join(" and ");
 
-        let message = format!("the key {name:?} {why}; it is limited to {limits}");
+        let message = format!(
+            "the key {name:?} {why}; it is limited to {limits}; create a key with further patterns"
+        );
         Error::new(ErrorCode::Forbidden, message)
     }
 }

@@ -121,9 +121,12 @@ impl Tenant {
 
         // The app may be newer than the view of this process.
         catch_up(api).await?;
-        known()
-            .map(Some)
-            .ok_or_else(|| Error::new(ErrorCode::NotFound, format!("there is no app {id}")))
+        known().map(Some).ok_or_else(|| {
+            Error::new(
+                ErrorCode::NotFound,
+                format!("there is no app {id}; create it, or leave `app` out"),
+            )
+        })
     }
 }
 
@@ -162,8 +165,7 @@ pub(crate) async fn select(
             ));
         }
         (Tenancy::Cluster, None)
-            if rule.access == Access::Role(Role::Gateway)
-                && requested(api, parts).await?.app().is_some() =>
+            if rule.access == Access::Role(Role::Gateway) && requested(parts)?.app().is_some() =>
         {
             return Err(Error::bad_request(
                 "app: these routes serve only the default app; open a session stream",
@@ -173,7 +175,7 @@ pub(crate) async fn select(
         (Tenancy::App | Tenancy::AllApps, _) => {}
     }
 
-    let tenant = Some(requested(api, parts).await?)
+    let tenant = Some(requested(parts)?)
         .filter(Tenant::is_named)
         .unwrap_or_else(|| own.clone());
     match own.app() {
@@ -207,25 +209,9 @@ pub(crate) async fn select(
     Ok(())
 }
 
-/// Extension of a request whose parameter `app` selects nothing.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct IgnoredApp;
-
-/// App in the query and in the header. Services of a cluster that never had an app may use the
-/// parameter for something else.
-async fn requested(api: &Api, parts: &mut Parts) -> Result<Tenant, Error> {
+/// App in the query and in the header.
+fn requested(parts: &Parts) -> Result<Tenant, Error> {
     let query = Query::of(&parts.uri);
-    if query.values("app").any(|id| id != DEFAULT_APP)
-        && !parts.headers.contains_key(APP_HEADER)
-        && !api.backend.has_had_apps()
-    {
-        // This process may not know the first app yet.
-        catch_up(api).await?;
-        if !api.backend.has_had_apps() {
-            parts.extensions.insert(IgnoredApp);
-            return Ok(Tenant::default());
-        }
-    }
 
     let of_headers = parts
         .headers

@@ -13,7 +13,7 @@ use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
-use switchboard_directory::{Role, scope};
+use switchboard_directory::{KeyHash, Role, scope};
 use switchboard_push::view::LINEARIZE_MAX;
 use switchboard_wire::http::{Applied, ErrorCode};
 
@@ -235,8 +235,19 @@ fn identify(api: &Api, rule: &Rule, parts: &Parts) -> Result<Caller, Error> {
         return Ok(Caller::default());
     }
 
-    let key = credentials::key_of(&parts.headers)
-        .and_then(|text| credentials::find(&*api.backend, text, rule.serves_recovery));
+    let text = credentials::key_of(&parts.headers);
+    if rule.access == Access::Metrics
+        && let Ok(text) = &text
+        && api
+            .limits
+            .metrics_keys
+            .current()
+            .contains(&KeyHash::of(text))
+    {
+        return Ok(Caller::default());
+    }
+
+    let key = text.and_then(|text| credentials::find(&*api.backend, text, rule.serves_recovery));
     match key {
         Ok(key) => Ok(Caller::new(key)),
         Err(_) if keys == KeyPolicy::Accepted => Ok(Caller::default()),
@@ -253,8 +264,10 @@ async fn permit(
     parts: &mut Parts,
 ) -> Result<Caller, Error> {
     check_rate(api, &caller)?;
-    if let Access::Role(role) = rule.access {
-        caller.check_role(role)?;
+    match rule.access {
+        Access::Role(role) => caller.check_role(role)?,
+        Access::Metrics => caller.check_role(Role::Read)?,
+        Access::Open | Access::Health | Access::Pusher => {}
     }
 
     tenant::select(api, rule, &mut caller, parts).await?;

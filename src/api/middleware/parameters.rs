@@ -7,7 +7,6 @@ use axum::http::request::Parts;
 use smallvec::SmallVec;
 
 use crate::extract::request::Query;
-use crate::extract::tenant::IgnoredApp;
 use crate::extract::unknown_names::UnknownNames;
 use crate::route::{Route, RouteTable};
 use crate::rule::is_goim_path;
@@ -26,7 +25,7 @@ pub(super) fn check(
         return Ok(unknown);
     }
 
-    let takes_app = route.rule.takes_app() && request.extensions.get::<IgnoredApp>().is_none();
+    let takes_app = route.rule.takes_app();
     let query = Query::of(&request.uri);
     let names: Names<'_> = query
         .pairs()

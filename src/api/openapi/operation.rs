@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
+use switchboard_directory::Role;
 
 use super::Components;
 use super::failure::{as_sentence, response};
@@ -115,7 +116,8 @@ fn role(access: Access, limits: &ApiLimits) -> String {
     let is_open = match access {
         Access::Open | Access::Pusher => true,
         Access::Health => limits.access.open_health,
-        Access::Metrics => limits.access.open_metrics,
+        Access::Metrics if limits.access.open_metrics => true,
+        Access::Metrics => return Role::Read.to_string(),
         Access::Role(role) => return role.to_string(),
     };
     String::from(if is_open { "none" } else { "any" })

@@ -58,6 +58,13 @@ impl<'a> ChannelKind<'a> {
     }
 }
 
+/// Whether a client subscribes to a channel without a signature.
+pub fn is_public(channel: &str) -> bool {
+    !["private-", "presence-", USER_CHANNEL]
+        .iter()
+        .any(|prefix| channel.starts_with(prefix))
+}
+
 /// Whether new subscribers of a channel get its last event.
 pub fn is_cache(channel: &str) -> bool {
     [

@@ -6,15 +6,24 @@ use switchboard_directory::{App, Secret};
 use switchboard_runtime::clock;
 use switchboard_runtime::secrets::is_sealed;
 
-/// `None` for a secret that the directory could not decrypt: its text stands in every backup.
-fn mac(secret: &Secret, text: &[u8]) -> Option<Hmac<Sha256>> {
-    let secret = secret.reveal();
-    if is_sealed(secret) {
-        return None;
-    }
+/// Secrets that sign for an app now. One that the directory could not decrypt signs nothing: its
+/// text stands in every backup.
+pub fn valid_secrets(app: &App) -> impl Iterator<Item = &str> {
+    let previous = app
+        .previous_secret
+        .iter()
+        .filter(|(_, until_ms)| clock::wall_ms() < *until_ms)
+        .map(|(secret, _)| secret);
+    let secrets = [&app.secret].into_iter().chain(previous);
+    secrets
+        .map(Secret::reveal)
+        .filter(|secret| !is_sealed(secret))
+}
 
-    let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).ok()?;
-    Some(mac.chain_update(text))
+fn mac(secret: &str, text: &[u8]) -> Hmac<Sha256> {
+    let mac =
+        Hmac::<Sha256>::new_from_slice(secret.as_bytes()).expect("a key of any length will do");
+    mac.chain_update(text)
 }
 
 /// Checks that the directory could decrypt the secret of an app.
@@ -34,7 +43,10 @@ pub fn check_secret(app: &App) -> Result<(), String> {
 
 /// Signs a text with the current secret, if that is usable.
 pub(crate) fn sign(app: &App, text: &[u8]) -> Option<String> {
-    Some(hex::encode(mac(&app.secret, text)?.finalize().into_bytes()))
+    check_secret(app).ok()?;
+    Some(hex::encode(
+        mac(app.secret.reveal(), text).finalize().into_bytes(),
+    ))
 }
 
 /// Whether a valid secret of the app has signed the text. The comparison takes constant time.
@@ -43,16 +55,11 @@ pub fn is_signed(app: &App, text: &str, signature: &str) -> bool {
         return false;
     };
 
-    let previous = app
-        .previous_secret
-        .iter()
-        .filter(|(_, until_ms)| clock::wall_ms() < *until_ms);
-    let secrets = [&app.secret]
-        .into_iter()
-        .chain(previous.map(|(secret, _)| secret));
-    secrets
-        .filter_map(|secret| mac(secret, text.as_bytes()))
-        .any(|mac| mac.verify_slice(&signature).is_ok())
+    valid_secrets(app).any(|secret| {
+        mac(secret, text.as_bytes())
+            .verify_slice(&signature)
+            .is_ok()
+    })
 }
 
 #[cfg(test)]

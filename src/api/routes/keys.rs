@@ -133,12 +133,21 @@ fn key(body: &KeyBody, hash: KeyHash, now_ms: u64) -> Result<ApiKey, Error> {
         )));
     }
 
+    let mut users = Vec::new();
+    let mut topics = Vec::new();
+    let is_silent = body.users.is_empty() && body.topics.is_empty();
+    let names_all = body.users == ["*"] && body.topics == ["*"];
+    if !is_silent && !names_all {
+        users = ApiKey::stored_patterns(patterns("users", &body.users)?);
+        topics = ApiKey::stored_patterns(patterns("topics", &body.topics)?);
+    }
+
     Ok(ApiKey {
         name,
         hash,
         roles,
-        users: patterns("users", &body.users)?,
-        topics: patterns("topics", &body.topics)?,
+        users,
+        topics,
         rate_per_s: body.rate_per_second,
         until_ms: end(body, now_ms)?,
         created_ms: now_ms,
@@ -211,12 +220,11 @@ fn end(body: &KeyBody, now_ms: u64) -> Result<Option<u64>, Error> {
 
 pub(crate) fn details(key: &ApiKey) -> InApp<KeyDetails> {
     let (app, name) = scope::split(&key.name);
-    let texts = |texts: &[Arc<str>]| texts.iter().map(ToString::to_string).collect();
     let details = KeyDetails {
         name: name.to_owned(),
         roles: key.roles.iter().map(ToString::to_string).collect(),
-        users: texts(&key.users),
-        topics: texts(&key.topics),
+        users: ApiKey::full_patterns(&key.users),
+        topics: ApiKey::full_patterns(&key.topics),
         rate_per_second: key.rate_per_s,
         expires: key.until_ms.map(clock::rfc3339),
         created: clock::rfc3339(key.created_ms),

@@ -1,4 +1,5 @@
-//! Route that logs a user out everywhere: it revokes tokens issued before a given time.
+//! Route that logs a user out everywhere: it revokes tokens issued before a given time, and closes
+//! the connections from before that time.
 
 use std::sync::Arc;
 
@@ -7,12 +8,14 @@ use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
 use switchboard_directory::Role;
-use switchboard_directory::{Revision, Revocation, scope};
+use switchboard_directory::{ConnectionId, Disconnect, Release, Revision, Revocation, Whom, scope};
 use switchboard_runtime::clock;
+use switchboard_wire::close::CloseCode;
 use switchboard_wire::http::{Applied, LogoutAnswer, LogoutBody};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
+use super::control;
 use crate::answer::RevisionHeaders;
 use crate::extract::request::{self, Segment};
 use crate::extract::tenant::Tenant;
@@ -20,9 +23,8 @@ use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
 
-/// Default time for keeping a revocation: 400 days in milliseconds, longer than nearly all tokens
-/// are valid.
-const KEPT_MS: u64 = 400 * 24 * 60 * 60 * 1000;
+/// Default time for keeping a revocation: 400 days in milliseconds. No token is valid for longer.
+pub const LOGOUT_KEPT_MS: u64 = 400 * 24 * 60 * 60 * 1000;
 
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Control, Reach::User).audited("user.logout"),
@@ -30,7 +32,7 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     body: Some(Content::of::<LogoutBody>(r#"{"issued_before":"2030-01-31T12:00:00Z"}"#).optional()),
     answers: &[Success::json::<LogoutAnswer>(
         200,
-        "The tokens are refused.",
+        "The tokens are refused, and the connections are closed or will be.",
     )],
     failures: &[failure::TIMEOUT],
     ..Route::new("POST", "/v1/users/{user}/logout", |request, api| {
@@ -54,13 +56,83 @@ async fn post(
         user: Arc::clone(&user),
         revocation,
     };
-    match api.ask(revoke).await? {
-        Answer::Changed(Ok(revision)) => {
-            let answer = body_of(&user, revision, revocation);
-            Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
-        }
-        other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
+    let revision = match api.ask(revoke).await? {
+        Answer::Changed(Ok(revision)) => revision,
+        other => return Err(crate::unexpected(&other).applied(Applied::Unknown)),
+    };
+
+    let before_ms = body
+        .issued_before
+        .is_some()
+        .then_some(revocation.issued_before_ms);
+    let closed = disconnect(&api, &user, revision, before_ms).await;
+    closed.map_err(|error| error.applied(Applied::Unknown))?;
+
+    let answer = body_of(&user, revision, revocation);
+    Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
+}
+
+/// Closes the connections that a user has at `revision`. With `before_ms`, closes only the older
+/// ones at servers, because gateways know the tokens of their own.
+async fn disconnect(
+    api: &Api,
+    user: &Arc<str>,
+    revision: Revision,
+    before_ms: Option<u64>,
+) -> Result<(), Error> {
+    let view = api.backend.view();
+    let targets = match before_ms {
+        Some(before_ms) => at_servers(api, user, revision, before_ms).await?,
+        None => vec![Whom::User {
+            user: Arc::clone(user),
+            devices: Vec::new(),
+            except: Vec::new(),
+        }],
+    };
+
+    let mut closing = Vec::new();
+    let mut asked_at = revision;
+    for whom in targets {
+        let release = Release {
+            code: CloseCode::Unauthorized.code(),
+            reason: Some("logged out".into()),
+        };
+        let request = DirectoryRequest::Disconnect(Disconnect { whom, release });
+        let (asked, revision) = control::ask(api, request).await?;
+        closing.extend(asked);
+        asked_at = revision;
     }
+
+    control::until_closed(view, closing, asked_at, api.limits.disconnect_timeout).await;
+    Ok(())
+}
+
+/// Connections of a user at servers and custom gateways that began before a time.
+async fn at_servers(
+    api: &Api,
+    user: &str,
+    revision: Revision,
+    before_ms: u64,
+) -> Result<Vec<Whom>, Error> {
+    let view = api.backend.view();
+    view.reach(revision, api.limits.read_timeout).await?;
+
+    let sessions = view.sessions().value;
+    let is_at_gateway = |id: ConnectionId| {
+        let mut gateways = sessions
+            .iter()
+            .filter(|live| live.session.addresses.peer.is_some());
+        gateways.any(|live| live.epoch == id.epoch)
+    };
+
+    let found = view
+        .users(&[user])
+        .await?
+        .into_iter()
+        .flat_map(|at| at.value);
+    let older = found.filter(|found| found.connection.connected_at_ms < before_ms);
+    let ids = older.map(|found| found.id).filter(|id| !is_at_gateway(*id));
+    Ok(ids.map(Whom::Connection).collect())
 }
 
 pub(super) fn body_of(user: &str, made: Revision, revocation: Revocation) -> LogoutAnswer {
@@ -89,7 +161,7 @@ fn revocation(body: &LogoutBody, now_ms: u64) -> Result<Revocation, Error> {
         return Err(Error::bad_request(why));
     }
 
-    let until_ms = time("until", &body.until, now_ms.saturating_add(KEPT_MS))?;
+    let until_ms = time("until", &body.until, now_ms.saturating_add(LOGOUT_KEPT_MS))?;
     if until_ms <= now_ms {
         let why = "until: it is past; give the time at which the last of these tokens has expired by itself";
         return Err(Error::bad_request(why));
@@ -117,7 +189,7 @@ mod tests {
             revoked,
             Revocation {
                 issued_before_ms: now_ms,
-                until_ms: now_ms + KEPT_MS
+                until_ms: now_ms + LOGOUT_KEPT_MS
             }
         );
         let revoked = revocation(

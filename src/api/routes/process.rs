@@ -74,6 +74,7 @@ pub(crate) const ROUTES: &[Route] = &[
     },
     Route {
         rule: Rule {
+            reach: Reach::All,
             tenancy: Tenancy::Cluster,
             ..Rule::of_process(Access::Metrics)
         }

@@ -6,8 +6,6 @@ use axum::extract::{Request, State};
 use axum::handler::Handler;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::value::RawValue;
 use switchboard_directory::Role;
 use switchboard_directory::limits::{
@@ -19,7 +17,7 @@ use switchboard_directory::{
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::net::http::{with_headers, without_password, without_secrets};
 use switchboard_runtime::secrets::is_sealed;
-use switchboard_runtime::signature::Signer;
+use switchboard_runtime::signature::{Signer, random_secret};
 use switchboard_runtime::{clock, random};
 use switchboard_wire::http::{
     Applied, DeadLetterBody, DeadLetters, ErrorCode, WebhookAnswer, WebhookBehind, WebhookBody,
@@ -125,12 +123,15 @@ async fn create(
     body.url = with_headers(&body.url, &headers)
         .map_err(|why| Error::bad_request(format!("headers: {why}")))?;
 
-    let generated = given
-        .is_none()
-        .then(|| format!("whsec_{}", STANDARD.encode(random::secret())));
+    let generated = given.is_none().then(random_secret);
     let secret = given.or_else(|| generated.clone()).unwrap_or_default();
     let webhook = webhook(&tenant, &body, &secret)?;
-    check_destination(&api, "url", &body.url).await?;
+    let destinations = match tenant.app() {
+        Some(_) => api.limits.app_destinations(),
+        None => Arc::clone(&api.limits.destinations),
+    };
+    let checked = destinations.check_url(&body.url).await;
+    checked.map_err(|forbidden| Error::bad_request(format!("url: {forbidden}")))?;
     let filters = Filters {
         types: &body.types,
         by_user: body.user.is_some() || body.prefix.is_some(),

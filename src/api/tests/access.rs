@@ -83,7 +83,11 @@ async fn every_route_needs_its_role() {
             path.push_str("?last=0");
         }
         let of = async |key: &str| api.call_as(key, method, &path, &json!({})).await;
-        let Access::Role(needed) = rule.access else {
+        let access = match rule.access {
+            Access::Metrics => Access::Role(Role::Read),
+            other => other,
+        };
+        let Access::Role(needed) = access else {
             assert!(
                 ![401, 403].contains(&of("").await.status),
                 "{method} {path}"
@@ -206,7 +210,7 @@ async fn a_process_without_keys_refuses_for_now_unless_keys_are_optional() {
 }
 
 #[tokio::test]
-async fn health_and_metrics_are_open_by_their_settings() {
+async fn health_is_open_by_its_setting_and_metrics_need_a_reader() {
     let access = AccessPolicy {
         keys: KeyPolicy::Required,
         open_health: false,
@@ -222,7 +226,13 @@ async fn health_and_metrics_are_open_by_their_settings() {
     .await;
     closed.put_key(key("gateway", &[Role::Gateway])).await;
     let open = start(KeyPolicy::Required).await;
-    for path in ["/livez", "/readyz", "/metrics"] {
+    assert_eq!(open.get("/metrics").await.status, 401);
+    let metrics = closed
+        .call_as("gateway", "GET", "/metrics", &json!({}))
+        .await;
+    assert_eq!(metrics.status, 403);
+
+    for path in ["/livez", "/readyz"] {
         assert_eq!(
             (open.get(path).await.status, closed.get(path).await.status),
             (200, 401),

@@ -22,7 +22,7 @@ use hyper_util::client::legacy::{Client, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::ClientConfig;
 
-use crate::random;
+use crate::{plain_http, random};
 
 /// Maximum wait for a connection, after which the next address is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,6 +39,20 @@ pub(super) type Lookup = fn(Name) -> BoxFuture<'static, io::Result<Vec<SocketAdd
 /// [`Lookup`] of the operating system.
 pub(super) fn system_lookup(name: Name) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
     Box::pin(async move { Ok(tokio::net::lookup_host((name.as_str(), 0)).await?.collect()) })
+}
+
+/// Like [`system_lookup`], without the addresses to which no key travels in plain HTTP.
+pub(super) fn private_lookup(name: Name) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
+    Box::pin(async move {
+        let mut found = system_lookup(name).await?;
+        let first = found.first().map(SocketAddr::ip);
+        found.retain(|address| plain_http::check(address.ip()).is_ok());
+
+        if let Some(refused) = first.filter(|_| found.is_empty()) {
+            plain_http::check(refused)?;
+        }
+        Ok(found)
+    })
 }
 
 /// Pools of connections to the addresses of one name.

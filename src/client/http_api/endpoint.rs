@@ -99,6 +99,12 @@ impl Endpoint {
         Arc::clone(&self.address)
     }
 
+    /// Whether requests carry a key or a password without TLS.
+    pub(crate) fn exposes_secrets(&self) -> bool {
+        let has = |name: &str| self.credentials().contains_key(name);
+        !self.is_encrypted() && (has("authorization") || has("x-api-key"))
+    }
+
     pub(crate) fn is_encrypted(&self) -> bool {
         self.uri.scheme_str() == Some("https")
     }

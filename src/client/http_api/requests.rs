@@ -12,7 +12,7 @@ use hyper::{HeaderMap, Method, Request, StatusCode};
 use rustls::ClientConfig;
 use switchboard_deadline::Deadline;
 
-use super::connections::{Connections, Lookup};
+use super::connections::{Connections, Lookup, private_lookup};
 use super::endpoint::Endpoint;
 use super::{
     AnswerStream, Error, NoAnswer, NoAnswerKind, OpenAnswer, Response, Transport, WATCH_SILENCE_MAX,
@@ -209,6 +209,14 @@ impl Api {
         let address = self.endpoint.address();
         let deadline = Deadline::after(within);
 
+        // The connector looks up no literal address.
+        if self.endpoint.exposes_secrets()
+            && let Ok(ip) = self.endpoint.host().0.parse()
+            && let Err(refused) = crate::plain_http::check(ip)
+        {
+            return Err(NoAnswer::new(NoAnswerKind::Url, refused.to_string()));
+        }
+
         match deadline.limit(connections.send(turn, request)).await {
             Ok(Ok(answer)) => Ok(OpenAnswer::new(answer, address, within, deadline)),
             Ok(Err(error)) if error.is_connect() => {
@@ -231,19 +239,24 @@ pub(crate) struct Apis {
 
 impl Apis {
     pub(super) fn new(endpoints: Vec<Endpoint>, tls: &Arc<ClientConfig>, lookup: Lookup) -> Self {
-        Self::with(endpoints, || {
+        Self::with(endpoints, |endpoint| {
+            let lookup = if endpoint.exposes_secrets() {
+                private_lookup
+            } else {
+                lookup
+            };
             Way::Direct(Connections::new(Arc::clone(tls), lookup))
         })
     }
 
     pub(super) fn through(endpoints: Vec<Endpoint>, transport: &Transport) -> Self {
-        Self::with(endpoints, || Way::Through(Arc::clone(transport)))
+        Self::with(endpoints, |_| Way::Through(Arc::clone(transport)))
     }
 
-    fn with(endpoints: Vec<Endpoint>, way: impl Fn() -> Way) -> Self {
+    fn with(endpoints: Vec<Endpoint>, way: impl Fn(&Endpoint) -> Way) -> Self {
         let apis = endpoints.into_iter().map(|endpoint| Api {
+            way: way(&endpoint),
             endpoint,
-            way: way(),
         });
         Self {
             endpoints: Failover::new(apis.collect()),

@@ -89,6 +89,7 @@ pub(super) struct Gateway {
     tls: Option<TlsConnector>,
     /// Number of the addresses of the name at the latest lookup.
     address_count: AtomicUsize,
+    exposes_secrets: bool,
 }
 
 /// All gateways that the application has named.
@@ -133,6 +134,7 @@ impl Gateway {
             stream_uri: stream_url.parse().map_err(invalid)?,
             headers,
             tls: endpoint.is_encrypted().then(|| access.tls()).transpose()?,
+            exposes_secrets: endpoint.exposes_secrets(),
             address_count: AtomicUsize::new(1),
             url,
         })
@@ -182,6 +184,10 @@ impl Gateway {
 
         let address = addresses.get(turn % count);
         let address = address.ok_or_else(|| std::io::Error::other("the name has no address"))?;
+        if self.exposes_secrets {
+            crate::plain_http::check(address.ip())?;
+        }
+
         let tcp = TcpStream::connect(address).await?;
         tcp.set_nodelay(true)?;
         Ok(tcp)

@@ -133,12 +133,17 @@ impl Message {
         topic: Option<Arc<str>>,
         write: Write,
     ) -> Self {
+        // An application may ignore what clients publish, and then nothing has failed.
+        let status = match content.from {
+            Some(_) => TargetStatus::Written,
+            None => TargetStatus::Gone,
+        };
         Self {
             registry,
             content,
             topic,
             write,
-            receipt: TargetStatus::Gone.into(),
+            receipt: status.into(),
         }
     }
 

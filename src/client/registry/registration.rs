@@ -26,8 +26,11 @@ pub struct Registration {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// Push for the client. Write it, and then call [`Message::written`].
+    /// Push of a service for the client. Write it, and then call [`Message::written`].
     Push(Message),
+    /// Message that a client of a gateway has published. That client has chosen its event and its
+    /// data, so write it in another form than a push, or drop it.
+    Published(Message),
     /// The client may lack a push, so tell it to load its state again.
     Missed,
     /// Call for the client; only with [`Options::accept_calls`](super::Options::accept_calls).
@@ -153,7 +156,13 @@ impl Registration {
                 content,
                 topic,
                 write,
-            } => Event::Push(Message::new(self.registry.clone(), content, topic, write)),
+            } => {
+                let message = Message::new(self.registry.clone(), content, topic, write);
+                match message.publisher() {
+                    Some(_) => Event::Published(message),
+                    None => Event::Push(message),
+                }
+            }
             Queued::Call(frame, content) => {
                 Event::Call(IncomingCall::new(self.registry.clone(), content, frame))
             }

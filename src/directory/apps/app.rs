@@ -18,9 +18,9 @@ use crate::webhooks::Secret;
 pub struct App {
     /// Unique id, by which services name the app.
     pub id: Arc<str>,
-    /// Unique public key, by which clients of the Pusher protocol name the app.
+    /// Stored form of [`Self::pusher_key`]: empty if there is none.
     pub key: Arc<str>,
-    /// Secret that signs requests, subscriptions and webhooks.
+    /// Secret that signs tokens, and the requests, subscriptions and webhooks of Pusher.
     pub secret: Secret,
     /// Secret before the last rotation, and the end of its validity in ms since 1970.
     pub previous_secret: Option<(Secret, u64)>,
@@ -144,6 +144,12 @@ impl App {
         }
     }
 
+    /// Unique public key, by which clients of the Pusher protocol name the app. Without one, the
+    /// app does not speak that protocol.
+    pub fn pusher_key(&self) -> Option<&str> {
+        Some(&*self.key).filter(|key| !key.is_empty())
+    }
+
     /// Whether two apps differ at most in their versions.
     pub fn is_same(&self, other: &Self) -> bool {
         let at_same_version = Self {
@@ -183,7 +189,7 @@ impl App {
         };
 
         is_app_id(&self.id)
-            && is_app_key(&self.key)
+            && self.pusher_key().is_none_or(is_app_key)
             // An encrypted secret is less than twice as long as the longest plain one.
             && self.secret_lengths().all(|length| (1..=2 * APP_SECRET_BYTES_MAX).contains(&length))
             && self.settings.presence_grace_ms <= PRESENCE_GRACE_MS_MAX
@@ -249,7 +255,9 @@ impl Apps {
             self.by_key.remove(&former.key);
         }
 
-        if let AppChange::Put(app) = change {
+        if let AppChange::Put(app) = change
+            && app.pusher_key().is_some()
+        {
             self.by_key.insert(Arc::clone(&app.key), app);
         }
     }

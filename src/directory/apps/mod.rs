@@ -290,7 +290,9 @@ impl Directory {
     pub(super) fn check_apps(&self) -> Result<(), String> {
         let is_wrong = |app: &&Arc<App>| {
             !app.is_within_limits()
-                || self.apps.with_key(&app.key) != Some(*app)
+                || app
+                    .pusher_key()
+                    .is_some_and(|key| self.apps.with_key(key) != Some(*app))
                 || !self.has_had_apps()
         };
         if let Some(app) = self.apps.iter().find(is_wrong) {

@@ -12,9 +12,11 @@ pub(crate) mod refusal;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode};
 use switchboard_deadline::Deadline;
 use switchboard_directory::DrainPlan;
+use switchboard_push::trace::Trace;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_wire::close::CloseCode;
 use switchboard_wire::http::ErrorCode;
@@ -27,9 +29,20 @@ use crate::peers::context::PeerContext;
 use crate::readiness::{NotReady, Readiness};
 use crate::settings::Settings;
 use crate::table::ConnectionTable;
+use crate::upstream::RequestAttributes;
 use connection_limit::{ConnectionLimit, ConnectionPermit, ExceededLimit};
 use redirects::Redirects;
 use refusal::Refusal;
+
+/// Headers by which a proxy shows itself.
+const PROXY_HEADERS: [&str; 6] = [
+    "forwarded",
+    "via",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-proto",
+    "x-real-ip",
+];
 
 /// Checks that come before the credentials of a client.
 #[derive(Debug)]
@@ -148,6 +161,39 @@ impl Admission {
             ErrorCode::Forbidden,
             why,
             "origin",
+        ))
+    }
+
+    /// Parts of a request for the authorization service, without credentials from a foreign page.
+    pub(crate) fn attributes_of(
+        &self,
+        request: &Request,
+        remote: Option<Arc<str>>,
+        trace: Option<Arc<Trace>>,
+    ) -> RequestAttributes {
+        let mut attributes = RequestAttributes::of(request, &self.settings.upstream, remote, trace);
+        if origins::is_foreign(&self.settings, request.headers()) {
+            attributes.withhold_credentials();
+        }
+        attributes
+    }
+
+    /// Refuses a client without credentials that comes through a proxy, unless the operator admits
+    /// such clients from other machines.
+    pub(crate) fn check_anonymous(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+        let is_proxied = PROXY_HEADERS.iter().any(|name| headers.contains_key(*name));
+        if self.settings.anonymous_clients || !(is_proxied || origins::has_public_host(headers)) {
+            return Ok(());
+        }
+
+        self.metrics.not_admitted("not_configured");
+        let why = "this gateway authenticates no clients, so it serves none through a proxy; its operator can \
+                   set --client-token-hmac-secret-file, --connect-url or --anonymous-clients";
+        Err(Refusal::new(
+            StatusCode::UNAUTHORIZED,
+            ErrorCode::Unauthorized,
+            why,
+            "unauthorized",
         ))
     }
 

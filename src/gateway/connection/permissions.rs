@@ -53,14 +53,17 @@ impl ClientPermissions {
         *self.rights() = Some(Arc::clone(&grant.rights));
     }
 
-    /// Replaces the permissions with those of a newer token. The later expiry stays, because the
-    /// client may have sent its tokens in any order.
+    /// Replaces the permissions with those of a newer token. A client may send its tokens in any
+    /// order, so the later expiry stays, unless it belongs to other rights.
     pub(crate) fn renew(&self, grant: &Grant) {
+        if self.rights().as_ref() != Some(&grant.rights) {
+            return self.issue(grant);
+        }
+
         self.expires_at_ms
             .fetch_max(grant.expires_ms.unwrap_or(u64::MAX), Ordering::Relaxed);
         self.issued_at_ms
             .fetch_max(grant.issued_ms.unwrap_or(0), Ordering::Relaxed);
-        *self.rights() = Some(Arc::clone(&grant.rights));
     }
 
     /// Time at which the token was issued, in milliseconds since 1970. `Some(0)`: the token does
@@ -98,11 +101,18 @@ impl ClientPermissions {
             .is_some_and(|rights| rights.asks_on_subscribe)
     }
 
-    /// Whether the client may see the subscribers of its topics, and set a status.
-    pub(crate) fn may_use_presence(&self) -> bool {
+    /// Whether the client may see the other subscribers of a topic.
+    pub(crate) fn may_see(&self, topic: &str) -> bool {
         self.rights()
             .as_ref()
-            .is_none_or(|rights| !rights.withholds_presence)
+            .is_none_or(|rights| rights.may_see(topic))
+    }
+
+    /// Whether the client may see the subscribers of any topic.
+    pub(crate) fn has_presence(&self) -> bool {
+        self.rights()
+            .as_ref()
+            .is_none_or(|rights| !rights.presence.is_empty())
     }
 
     /// Whether the client may follow the online state of a user.

@@ -150,14 +150,25 @@ impl Presence {
         }
     }
 
-    /// Clears the status of a client, and shows it no subscribers any more. Returns the topics
-    /// whose subscribers it saw.
-    pub(crate) fn withhold_from(&self, serial: Serial) -> Vec<Arc<str>> {
-        self.table
-            .change_profile(serial, |profile| profile.status = None);
+    /// Removes the status of a client, if it has one.
+    pub(crate) fn clear_status(&self, serial: Serial) {
+        if self.table.profile(serial).status.is_some() {
+            self.table
+                .change_profile(serial, |profile| profile.status = None);
+        }
+    }
 
+    /// Stops showing a client the subscribers of some topics, and returns those that it saw.
+    pub(crate) fn hide_from(
+        &self,
+        serial: Serial,
+        is_hidden: impl Fn(&str) -> bool,
+    ) -> Vec<Arc<str>> {
         let subscriptions = self.table.subscriptions();
-        let seen = self.seen_by(serial, &subscriptions.of_connection(serial));
+        let mut topics = subscriptions.of_connection(serial);
+        topics.retain(|topic| is_hidden(topic));
+
+        let seen = self.seen_by(serial, &topics);
         for topic in &seen {
             if let Some(viewers) = self.watched.lock().get_mut(topic) {
                 viewers.up_to_date.remove(&serial);

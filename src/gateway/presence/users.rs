@@ -134,6 +134,18 @@ impl UserFollowers {
         }
     }
 
+    /// Users whom a client follows.
+    pub(crate) fn followed_by(&self, client: Serial) -> Vec<Arc<str>> {
+        let state = self.state();
+        state
+            .by_client
+            .get(&client)
+            .into_iter()
+            .flatten()
+            .cloned()
+            .collect()
+    }
+
     fn remove(&self, state: &mut State, client: Serial, user: &Arc<str>) {
         if let Some(mine) = state.by_client.get_mut(&client)
             && mine.remove(user)

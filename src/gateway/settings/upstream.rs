@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use axum::http::HeaderName;
-use switchboard_api::signature::Signer;
+use switchboard_api::signature::{Signer, random_secret};
 use switchboard_runtime::file_changes::Reloadable;
 
 /// Settings of the services that a gateway calls.
@@ -24,8 +24,8 @@ pub struct UpstreamSettings {
     pub connect_headers: Vec<HeaderName>,
     /// Query parameters that this service receives, `--connect-query`.
     pub connect_query: Vec<String>,
-    /// Signs the requests, `--upstream-secret-file`. Without it they are not signed.
-    pub signer: Option<Reloadable<Signer>>,
+    /// Signs the requests, `--upstream-secret-file`. The default has a random secret.
+    pub signer: Reloadable<Signer>,
     /// Longest time from the receipt of a message to the response of the service,
     /// `--upstream-timeout`. The default is longer than people usually wait.
     pub timeout: Duration,
@@ -95,7 +95,9 @@ impl Default for UpstreamSettings {
             connect_headers: Vec::new(),
             connect_query: Vec::new(),
             events: vec![UpstreamEvent::Send],
-            signer: None,
+            signer: Signer::new(&random_secret())
+                .expect("the secret is base64")
+                .into(),
             timeout: Duration::from_secs(5),
             limits: UpstreamLimits::default(),
         }

@@ -20,7 +20,7 @@ pub(super) const APP_CLAIM: &str = "app";
 
 /// Time in ms since 1970 beyond which the issuer has written milliseconds for seconds: the year
 /// 5138.
-pub(super) const TIME_MS_MAX: u64 = 100_000_000_000_000;
+const TIME_MS_MAX: u64 = 100_000_000_000_000;
 
 /// Maximum number of topics, and of patterns, in one claim.
 const LIST_MAX: usize = 256;
@@ -42,7 +42,7 @@ pub struct Grant {
     pub device: Option<Arc<str>>,
     /// `meta`: a JSON object, shown in lookups.
     pub meta: Option<Arc<str>>,
-    /// `exp` as wall clock, in ms since 1970. Without it the grant never expires.
+    /// `exp` as wall clock, in ms since 1970. Only an authorization service may leave it out.
     pub expires_ms: Option<u64>,
     /// `iat`, in ms since 1970, if present.
     pub issued_ms: Option<u64>,
@@ -51,6 +51,8 @@ pub struct Grant {
     pub policy: Option<Policy>,
     /// Rights to topics and users. Tokens without rights share one value.
     pub rights: Arc<TokenRights>,
+    /// Whether the claim `topic` limits the token to the subscription of one topic.
+    pub is_for_topic: bool,
 }
 
 /// Rights of a token to topics and users.
@@ -66,8 +68,8 @@ pub struct TokenRights {
     pub follow: Vec<Pattern>,
     /// `ask_on_subscribe`: whether the authorization service decides about further topics.
     pub asks_on_subscribe: bool,
-    /// `"presence": false`: the client neither sees other subscribers nor sets a status.
-    pub withholds_presence: bool,
+    /// `presence`: patterns of topics whose subscribers the client may see.
+    pub presence: Vec<Pattern>,
 }
 
 impl Grant {
@@ -93,6 +95,11 @@ impl TokenRights {
     /// Whether the client may publish to this topic.
     pub fn may_publish(&self, topic: &str) -> bool {
         self.publish.iter().any(|pattern| pattern.fits(topic))
+    }
+
+    /// Whether the client may see the other subscribers of this topic.
+    pub fn may_see(&self, topic: &str) -> bool {
+        self.presence.iter().any(|pattern| pattern.fits(topic))
     }
 
     /// Whether the client may see when this user comes online and goes offline.
@@ -141,7 +148,19 @@ impl Claims {
 
     /// `exp`, in ms since 1970.
     pub(super) fn expires_ms(&mut self) -> Result<Option<u64>, TokenError> {
-        self.date_ms("exp")
+        match self.date_ms("exp")? {
+            Some(ms) if ms > TIME_MS_MAX => Err(wrong(
+                "exp",
+                "has to be seconds since 1970, not milliseconds",
+            )),
+            ms => Ok(ms),
+        }
+    }
+
+    /// Id of the app in this claim, which is often a number.
+    pub(super) fn app(&self, claim: &str) -> Option<String> {
+        let app = self.0.get(claim).filter(|app| !app.is_null())?;
+        Some(app.as_str().map_or_else(|| app.to_string(), str::to_owned))
     }
 
     /// Reads the grant, with the user id and the app from the named claims.
@@ -176,10 +195,6 @@ impl Claims {
             return Err(wrong("meta", "has to be at most 4096 bytes of JSON"));
         }
 
-        // Ids of apps are often numbers, and other issuers may use the claim for anything.
-        let app = self.0.remove(app_claim).filter(|app| !app.is_null());
-        let app = app.map(|app| app.as_str().map_or_else(|| app.to_string(), str::to_owned));
-
         // An `iat` that is no time counts as missing, and one in milliseconds as such, so that the
         // token escapes no logout.
         let issued_ms = self
@@ -187,7 +202,16 @@ impl Claims {
             .unwrap_or(None)
             .map(|ms| if ms > TIME_MS_MAX { ms / 1000 } else { ms });
         let policy = self.policy()?;
-        let rights = self.rights(app.as_deref(), &user)?;
+        let app = self.app(app_claim);
+        let mut rights = self.rights(app.as_deref(), &user)?;
+        let topic: Option<String> = self.take("topic", "has to be the name of one topic")?;
+        if let Some(topic) = &topic {
+            rights = Arc::new(TokenRights {
+                topics: vec![topic.as_str().into()],
+                presence: rights.presence.clone(),
+                ..TokenRights::default()
+            });
+        }
 
         Ok(Grant {
             user: user.into(),
@@ -198,6 +222,7 @@ impl Claims {
             issued_ms,
             policy,
             rights,
+            is_for_topic: topic.is_some(),
         })
     }
 
@@ -251,6 +276,11 @@ impl Claims {
         // An issuer may use these claims for something else. Then they grant nothing.
         let publish = self.texts("publish").unwrap_or_default();
         let follow = self.texts("follow").unwrap_or_default();
+        let presence = if self.0.get("presence") == Some(&Value::Bool(true)) {
+            vec![String::from("*")]
+        } else {
+            self.texts("presence").unwrap_or_default()
+        };
 
         let rights = TokenRights {
             topics: topics.into_iter().map(Arc::from).collect(),
@@ -261,7 +291,7 @@ impl Claims {
             publish: publish.iter().map(|text| pattern_of(text, user)).collect(),
             follow: follow.iter().map(|text| pattern_of(text, user)).collect(),
             asks_on_subscribe: self.0.get("ask_on_subscribe") == Some(&Value::Bool(true)),
-            withholds_presence: self.0.get("presence") == Some(&Value::Bool(false)),
+            presence: presence.iter().map(|text| pattern_of(text, user)).collect(),
         };
 
         Ok(if rights == TokenRights::default() {
@@ -292,7 +322,7 @@ impl Claims {
             clippy::cast_sign_loss,
             reason = "what is beyond is the end of time"
         )]
-        Ok(seconds.map(|seconds| (seconds * 1000.0) as u64))
+        Ok(seconds.map(|seconds| (seconds * 1000.0).round() as u64))
     }
 
     fn take<T: DeserializeOwned>(

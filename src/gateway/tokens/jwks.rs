@@ -1,6 +1,7 @@
 //! Key set from a file or URL. It is read again at intervals, when a token names an unknown key,
 //! and when its file changes.
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,16 +9,19 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use bytes::Bytes;
+use jsonwebtoken::Algorithm;
 use metrics::counter;
+use sha2::{Digest, Sha256};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::file_changes::Contents;
+use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::http::{Client, ClientError, without_secrets};
 use switchboard_runtime::net::{LogThrottle, NoText, TextFileError, decode_document, load_text};
 use switchboard_runtime::{random, threads};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
-use super::keys::{KeyError, KeySet};
+use super::keys::{KeyError, KeySet, is_symmetric};
 
 /// Maximum size of a set, in bytes. A key takes less than 2 KiB, its certificates some more.
 const SET_BYTES_MAX: usize = 256 << 10;
@@ -32,6 +36,9 @@ const PAUSE_MIN: Duration = Duration::from_secs(5);
 /// Maximum pause between attempts after a failure. A token that names an unknown key causes an
 /// earlier one.
 const RETRY_MAX: Duration = Duration::from_secs(60);
+
+/// Maximum tokens with an unknown key that are remembered. A forgotten one waits for another read.
+const UNKNOWN_TOKENS_MAX: usize = 16_384;
 
 /// Source of a key set that can change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,7 +73,7 @@ pub enum JwksError {
     /// The answer is not text.
     #[error("the answer is {NoText}")]
     Encoding,
-    /// The text has no usable keys.
+    /// The text is no usable key set.
     #[error(transparent)]
     Keys(#[from] KeyError),
 }
@@ -81,8 +88,18 @@ pub(super) struct JwksCache {
     wanted: Notify,
     /// End of the last attempt to read the set; `None` before the first.
     read: watch::Sender<Option<Instant>>,
+    reads: Lock<Reads>,
     pause_min: Duration,
     failures: LogThrottle,
+}
+
+/// Reads of the set by their numbers, and the tokens that wait for one.
+#[derive(Debug, Default)]
+struct Reads {
+    begun: u64,
+    succeeded: u64,
+    /// Digests of tokens with an unknown key, each with the last read that began before it came.
+    unknown: HashMap<[u8; 32], u64>,
 }
 
 impl JwksCache {
@@ -94,6 +111,7 @@ impl JwksCache {
             keys: ArcSwapOption::empty(),
             wanted: Notify::new(),
             read: watch::Sender::new(None),
+            reads: Lock::default(),
             pause_min: PAUSE_MIN,
             failures: LogThrottle::default(),
         }
@@ -114,7 +132,11 @@ impl JwksCache {
         let mut retry = self.pause_min;
         loop {
             let contents = self.source.at.contents().await;
+            let number = self.begin_read();
             let is_read = self.read().await;
+            if is_read {
+                self.reads.lock().succeeded = number;
+            }
             self.read.send_replace(Some(Instant::now()));
             sleep(self.pause_min).await;
 
@@ -139,22 +161,41 @@ impl JwksCache {
         }
     }
 
-    /// Requests a read and waits for it. Returns `false` if the last read is too recent, or if this
-    /// one does not end in time.
-    pub(super) async fn renewed(&self) -> bool {
+    fn begin_read(&self) -> u64 {
+        let mut reads = self.reads.lock();
+        reads.begun += 1;
+        reads.begun
+    }
+
+    /// Whether the set may have a key for this algorithm. A published set has no secrets.
+    pub(super) fn may_have(&self, algorithm: Algorithm) -> bool {
+        !is_symmetric(algorithm) || matches!(self.source.at, JwksLocation::File(_))
+    }
+
+    /// Requests a read for a token with an unknown key, and waits for it unless the last one is too
+    /// recent. Returns whether a read has succeeded that began after the token first came.
+    pub(super) async fn look_up(&self, token: &str) -> bool {
         let mut read = self.read.subscribe();
-        if read
+        let is_pausing = read
             .borrow_and_update()
-            .is_some_and(|last| last.elapsed() < self.pause_min)
-        {
-            return false;
-        }
+            .is_some_and(|last| last.elapsed() < self.pause_min);
+
+        let before_token = {
+            let Reads { begun, unknown, .. } = &mut *self.reads.lock();
+            if unknown.len() >= UNKNOWN_TOKENS_MAX {
+                unknown.clear();
+            }
+            *unknown
+                .entry(Sha256::digest(token).into())
+                .or_insert(*begun)
+        };
 
         self.wanted.notify_one();
-        matches!(
-            Deadline::after(FETCH_TIMEOUT).limit(read.changed()).await,
-            Ok(Ok(()))
-        )
+        if !is_pausing {
+            // After a timeout the token stays unsettled.
+            let _ = Deadline::after(FETCH_TIMEOUT).limit(read.changed()).await;
+        }
+        self.reads.lock().succeeded > before_token
     }
 
     /// Reads the key set. After a failure the previous keys stay valid.

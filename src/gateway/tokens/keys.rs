@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 use std::fmt;
-use std::path::Path;
 use std::str::FromStr;
 
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyOperations, PublicKeyUse};
@@ -12,18 +11,16 @@ use p256::pkcs8::der::{Reader, SliceReader};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use switchboard_runtime::net::{decode_text, read_bytes};
-use switchboard_runtime::secret_file::{SecretFileError, without_filler};
+use switchboard_runtime::net::read_text;
+use switchboard_runtime::secret_file::{
+    SECRET_BYTES_MIN, SecretFile, SecretFileError, without_comment,
+};
 
 use super::signatures::without_zeros;
 
 /// Maximum number of keys in a set. A token without a key id is checked with every suitable key, so
 /// this bounds the work for it.
 const KEYS_MAX: usize = 32;
-
-/// Minimum length of a shared secret, in bytes. RFC 7518 §3.2 requires it for HS256, because a
-/// shorter secret can be guessed from any token.
-const SECRET_BYTES_MIN: usize = 32;
 
 /// Length of an RSA modulus, in bytes: the minimum of RFC 7518 §3.3, and the maximum of the
 /// library.
@@ -56,6 +53,14 @@ pub(super) fn algorithm_named(name: &str) -> Option<Algorithm> {
     } else {
         name.parse().ok()
     }
+}
+
+/// Whether an algorithm signs with a shared secret.
+pub(super) fn is_symmetric(algorithm: Algorithm) -> bool {
+    matches!(
+        algorithm,
+        Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512
+    )
 }
 
 /// Reason why a key can't check tokens.
@@ -92,89 +97,32 @@ pub enum KeyError {
     /// The text is not a key set.
     #[error("it is no JSON Web Key Set: {0}")]
     Jwks(String),
-    /// The set has no usable key.
+    /// A key of a file is meant for signatures, and can't check any.
     #[error(
-        "of the {0} keys in it none can check tokens: RSA, P-256, P-384 and Ed25519 keys can, and secrets in files"
+        "its key {0} can't check tokens: RSA of 2048 to 4096 bits, P-256, P-384, Ed25519 and secrets of {SECRET_BYTES_MIN} bytes can; correct or remove it"
     )]
-    NoneUsable(usize),
+    Unusable(usize),
+    /// A file in PEM has a line that belongs to no usable key.
+    #[error(
+        "line {0} begins no public key in PEM that is RSA, P-256, P-384 or Ed25519; remove the block or text there. Only the first block may be a certificate, and a comment begins with #"
+    )]
+    PemLine(usize),
+    /// A file gives no secrets.
+    #[error("{0}")]
+    File(String),
     /// The set has too many keys.
     #[error("it has {0} keys; at most {KEYS_MAX} are taken")]
     TooMany(usize),
 }
 
-/// Secret that is shared with the issuer of the tokens. It is never displayed.
-///
-/// A line end, spaces, quotation marks, comments or a byte-order mark can get into a secret file by
-/// accident. The issuer may sign with them or without them, and nothing shows which. So a secret
-/// has several readings, and a gateway accepts all of them. In a file with one secret on each line,
-/// as during a change, each line is a reading, too.
+/// Secret from a flag or a variable, without the white space around it. It is never displayed.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(Vec<Vec<u8>>);
+pub struct Secret(String);
 
 impl Secret {
-    /// Reads a secret from a file, without the line end.
-    ///
-    /// # Errors
-    /// If the file can't be read, or has only comments.
-    pub fn read(path: &Path) -> Result<Self, SecretFileError> {
-        let mut secret = Self::new(&read_bytes(path)?);
-        if let Ok(text) = std::str::from_utf8(secret.as_bytes()) {
-            let rest = without_filler(text).ok_or_else(|| SecretFileError::OnlyFiller {
-                path: path.to_owned(),
-            })?;
-            let lines = separate_secrets(&rest).into_iter();
-            let readings = [rest.as_str()].into_iter().chain(lines);
-            for reading in readings.flat_map(|text| Self::new(text.as_bytes()).0) {
-                if !secret.0.contains(&reading) {
-                    secret.0.push(reading);
-                }
-            }
-        }
-        Ok(secret)
-    }
-
-    fn new(bytes: &[u8]) -> Self {
-        // A secret can be any bytes. Only a byte-order mark shows that they are text.
-        let mut line =
-            decode_text(bytes).map_or_else(|_| bytes.to_vec(), |text| text.as_bytes().to_vec());
-        for end in [b'\n', b'\r'] {
-            line.pop_if(|last| *last == end);
-        }
-
-        let bare = line.trim_ascii();
-        let quoted = [b'"', b'\'']
-            .iter()
-            .find_map(|quote| bare.strip_prefix(&[*quote])?.strip_suffix(&[*quote]));
-
-        let mut readings = vec![line.clone()];
-        for reading in [quoted.unwrap_or(bare), bytes] {
-            if !readings.iter().any(|known| known == reading) {
-                readings.push(reading.to_vec());
-            }
-        }
-        Self(readings)
-    }
-
-    /// Bytes of the secret, without the line end.
-    pub fn as_bytes(&self) -> &[u8] {
-        &self.0[0]
-    }
-}
-
-/// Lines of a text, if each can be a secret by itself. A heading or a label, which others can
-/// guess, must never become one.
-fn separate_secrets(text: &str) -> Vec<&str> {
-    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-    let lines: Vec<&str> = lines.collect();
-
-    let is_secret = |line: &&str| {
-        let is_label = line.starts_with("-----") || line.ends_with(':');
-        line.len() >= SECRET_BYTES_MIN && !line.contains(char::is_whitespace) && !is_label
-    };
-    if lines.len() <= KEYS_MAX && lines.iter().all(is_secret) {
-        lines
-    } else {
-        Vec::new()
+    /// Text of the secret.
+    pub fn reveal(&self) -> &str {
+        &self.0
     }
 }
 
@@ -182,7 +130,7 @@ impl FromStr for Secret {
     type Err = Infallible;
 
     fn from_str(text: &str) -> Result<Self, Infallible> {
-        Ok(Self::new(text.as_bytes()))
+        Ok(Self(text.trim().to_owned()))
     }
 }
 
@@ -206,16 +154,36 @@ pub(super) struct Key {
 pub struct KeySet(Vec<Key>);
 
 impl KeySet {
-    /// Creates keys for all readings of a shared secret.
+    /// Creates the keys for all secrets of a file.
+    ///
+    /// # Errors
+    /// If the file has no secret, an unfit line, or a public key.
+    pub fn of_file(file: &SecretFile) -> Result<Self, KeyError> {
+        let unread = |error: SecretFileError| KeyError::File(error.to_string());
+        let text = read_text(file.path()).map_err(|error| unread(error.into()))?;
+        check_not_public(text.as_bytes())?;
+
+        let mut keys = Self::default();
+        for secret in file.parse(&text).map_err(unread)? {
+            keys.add(Self::shared(&secret)?);
+        }
+
+        if keys.is_empty() {
+            let path = file.path().to_owned();
+            return Err(unread(SecretFileError::Empty { path }));
+        }
+        Ok(keys)
+    }
+
+    /// Creates the keys for a secret. An issuer that reads it from a file may sign with the end of
+    /// its line.
     ///
     /// # Errors
     /// If the secret is too short, or a public key.
-    pub fn shared(secret: &Secret) -> Result<Self, KeyError> {
-        let mut keys = Self::secret(secret.as_bytes())?;
-        for reading in &secret.0[1..] {
-            if let Ok(other) = Self::secret(reading) {
-                keys.add(other);
-            }
+    pub fn shared(secret: &str) -> Result<Self, KeyError> {
+        let mut keys = Self::default();
+        for end in ["", "\n", "\r\n"] {
+            keys.add(Self::secret([secret, end].concat().as_bytes())?);
         }
         Ok(keys)
     }
@@ -242,29 +210,40 @@ impl KeySet {
     /// algorithms.
     ///
     /// # Errors
-    /// If the text begins with anything else.
+    /// If the text has anything but such keys and comments. The first block may be a certificate.
     pub fn public_pem(pem: &[u8]) -> Result<Self, KeyError> {
-        if pem.windows(11).any(|part| part == b"PRIVATE KEY") {
+        let text = String::from_utf8_lossy(pem);
+        if text.contains("PRIVATE KEY") {
             return Err(KeyError::Private);
         }
-        let mut keys = Self::first_in_pem(pem)?;
 
-        // Further certificates are those of authorities, which must not sign tokens.
-        let text = String::from_utf8_lossy(pem);
-        let blocks = text.match_indices("-----BEGIN ").map(|(at, _)| &text[at..]);
-        let is_key = |block: &&str| {
-            block
-                .lines()
-                .next()
-                .is_some_and(|it| it.contains("PUBLIC KEY"))
-        };
-        for block in blocks.skip(1).filter(is_key).take(KEYS_MAX) {
-            match Self::first_in_pem(block.as_bytes()) {
-                Ok(further) => keys.add(further),
-                Err(why) => tracing::warn!(%why, "a further public key in a file is left out"),
+        let mut keys = Self::default();
+        let numbered = (1..).zip(text.lines().map(without_comment));
+        let mut lines = numbered.filter(|(_, line)| !line.is_empty());
+        while let Some((number, begin)) = lines.next() {
+            let mut block = vec![begin];
+            for (_, line) in lines.by_ref() {
+                block.push(line);
+                if line.starts_with("-----") {
+                    break;
+                }
+            }
+
+            // Further certificates may be those of authorities, which must not sign tokens.
+            let is_key = begin.starts_with("-----BEGIN ")
+                && (keys.is_empty() || begin.contains("PUBLIC KEY"));
+            match Self::first_in_pem(block.join("\n").as_bytes()) {
+                Ok(key) if is_key => keys.add(key),
+                Err(why @ KeyError::RsaBits(_)) => return Err(why),
+                _ => return Err(KeyError::PemLine(number)),
             }
         }
-        Ok(keys)
+
+        match keys.len() {
+            0 => Err(KeyError::Pem),
+            1..=KEYS_MAX => Ok(keys),
+            count => Err(KeyError::TooMany(count)),
+        }
     }
 
     fn first_in_pem(pem: &[u8]) -> Result<Self, KeyError> {
@@ -283,12 +262,12 @@ impl KeySet {
         }]))
     }
 
-    /// Reads a JSON Web Key Set. Skips keys with another purpose or an unknown type. Also skips
-    /// secrets, unless the set `may_hold_secrets`: a published key is no secret.
+    /// Reads a JSON Web Key Set, which may be empty, and skips keys with another purpose. In a
+    /// published set it also skips unusable keys, and secrets, which are none there.
     ///
     /// # Errors
-    /// If the text is not a key set, or has no usable key.
-    pub fn jwks(text: &[u8], may_hold_secrets: bool) -> Result<Self, KeyError> {
+    /// If the text is not a key set, or `is_file` and has an unusable key.
+    pub fn jwks(text: &[u8], is_file: bool) -> Result<Self, KeyError> {
         #[derive(Deserialize)]
         struct Set {
             keys: Vec<Value>,
@@ -300,22 +279,28 @@ impl KeySet {
             return Err(KeyError::TooMany(set.keys.len()));
         }
 
-        let count = set.keys.len();
-        let read = set.keys.into_iter().filter_map(|mut key| {
+        let mut keys = Vec::new();
+        for (number, mut key) in (1..).zip(set.keys) {
             if key.get("alg").is_some_and(|name| name == ED25519) {
                 key["alg"] = json!("EdDSA");
             }
-            serde_json::from_value::<Jwk>(key).ok()
-        });
-        let usable: Vec<Key> = read
-            .filter_map(|jwk| Key::new(&jwk, may_hold_secrets)?.ok())
-            .collect();
 
-        if usable.is_empty() {
-            Err(KeyError::NoneUsable(count))
-        } else {
-            Ok(Self(usable))
+            let jwk = serde_json::from_value::<Jwk>(key).ok();
+            if jwk.as_ref().is_some_and(has_other_purpose) {
+                continue;
+            }
+            match jwk.and_then(|jwk| Key::new(&jwk, is_file)) {
+                Some(key) => keys.push(key),
+                None if is_file => return Err(KeyError::Unusable(number)),
+                None => {}
+            }
         }
+        Ok(Self(keys))
+    }
+
+    /// Whether a key has this id.
+    pub(super) fn has_id(&self, id: &str) -> bool {
+        self.0.iter().any(|key| key.id.as_deref() == Some(id))
     }
 
     /// Adds the keys of another set.
@@ -358,26 +343,22 @@ impl KeySet {
     }
 }
 
+/// Whether a key is meant for something else than signatures.
+fn has_other_purpose(jwk: &Jwk) -> bool {
+    // Some issuers publish the operation of the private half.
+    let is_for_signatures = |operation: &KeyOperations| {
+        matches!(operation, KeyOperations::Verify | KeyOperations::Sign)
+    };
+    let operations = jwk.common.key_operations.as_deref().unwrap_or_default();
+    let purpose = jwk.common.public_key_use.as_ref();
+
+    purpose.is_some_and(|purpose| *purpose != PublicKeyUse::Signature)
+        || (!operations.is_empty() && !operations.iter().any(is_for_signatures))
+}
+
 impl Key {
-    /// Reads a key that can check signatures. `None` if it has another purpose or an unknown type.
-    fn new(jwk: &Jwk, may_be_secret: bool) -> Option<Result<Self, KeyError>> {
-        if let Some(purpose) = &jwk.common.public_key_use
-            && *purpose != PublicKeyUse::Signature
-        {
-            return None;
-        }
-
-        // Some issuers publish the operation of the private half.
-        let is_for_signatures = |operation: &KeyOperations| {
-            matches!(operation, KeyOperations::Verify | KeyOperations::Sign)
-        };
-        if let Some(operations) = &jwk.common.key_operations
-            && !operations.is_empty()
-            && !operations.iter().any(is_for_signatures)
-        {
-            return None;
-        }
-
+    /// Reads a key; `None` if it can check no tokens.
+    fn new(jwk: &Jwk, may_be_secret: bool) -> Option<Self> {
         match &jwk.algorithm {
             AlgorithmParameters::OctetKey(_) if !may_be_secret => return None,
             AlgorithmParameters::OctetKeyPair(parameters)
@@ -389,10 +370,7 @@ impl Key {
         }
 
         let key = DecodingKey::from_jwk(jwk).ok()?;
-        let mut algorithms = match algorithms_of(&key)? {
-            Ok(algorithms) => algorithms,
-            Err(unusable) => return Some(Err(unusable)),
-        };
+        let mut algorithms = algorithms_of(&key)?.ok()?;
 
         // A key with `alg` is used only with this algorithm.
         if let Some(meant) = jwk.common.key_algorithm {
@@ -403,11 +381,11 @@ impl Key {
             return None;
         }
 
-        Some(Ok(Self {
+        Some(Self {
             id: jwk.common.key_id.clone(),
             algorithms,
             key,
-        }))
+        })
     }
 }
 

@@ -27,4 +27,6 @@ pub use claims::{Grant, TokenRights};
 pub use jwks::{JwksError, JwksLocation, JwksSource};
 pub use keys::{KeyError, KeySet, Secret};
 pub use mint::{MintError, Minter};
-pub use verifier::{ANY_AUDIENCE, Settings, TOKEN_BYTES_MAX, TokenError, Verifier};
+pub use verifier::{
+    ANY_AUDIENCE, Settings, TOKEN_BYTES_MAX, TOKEN_LIFE_MS_MAX, TokenError, Verifier,
+};

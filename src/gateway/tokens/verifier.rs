@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, DecodingKey};
+use jsonwebtoken::Algorithm;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use switchboard_runtime::clock;
@@ -15,14 +15,17 @@ use switchboard_runtime::file_changes::Reloadable;
 use switchboard_runtime::net::LogThrottle;
 
 use super::Grant;
-use super::claims::{APP_CLAIM, Claims, TIME_MS_MAX, wrong};
+use super::claims::{APP_CLAIM, Claims, wrong};
 use super::jwks::{JwksCache, JwksSource};
-use super::keys::{KeySet, algorithm_named};
+use super::keys::{Key, KeySet, algorithm_named, is_symmetric};
 use super::signatures::verify;
 
-/// Maximum length of a token, in bytes. Tokens with long lists take 2 KiB. A longer one would not
-/// fit into a request line.
-pub const TOKEN_BYTES_MAX: usize = 8 << 10;
+/// Maximum length of a token, in bytes. One of Entra ID with 200 groups takes 12 KiB.
+pub const TOKEN_BYTES_MAX: usize = 16 << 10;
+
+/// Maximum time until a token expires, in ms. A logout is remembered for as long, so no token
+/// outlasts one.
+pub const TOKEN_LIFE_MS_MAX: u64 = switchboard_api::LOGOUT_KEPT_MS;
 
 /// Value of the audience setting that accepts tokens for any audience.
 pub const ANY_AUDIENCE: &str = "*";
@@ -71,8 +74,6 @@ pub struct Verifier {
     jwks: Option<JwksCache>,
     /// Limits the log line about tokens with an audience when none is configured.
     no_audience: LogThrottle,
-    /// Limits the log line about tokens whose expiry is in milliseconds.
-    endless: LogThrottle,
 }
 
 /// Reason why a token is refused. The message is for the client, and never contains a part of the
@@ -91,9 +92,22 @@ pub enum TokenError {
     /// The token names an unknown key.
     #[error("the token names a key that this gateway does not know")]
     UnknownKey,
+    /// The token names an unknown key, and the key set has not been read since.
+    #[error("the token names a key that this gateway has not looked up yet; try again")]
+    KeyPending,
+    /// The token is for one topic, and was shown for a connection.
+    #[error(
+        "a token with the claim `topic` works only in a `subscribe` frame; connect and refresh with a token without that claim"
+    )]
+    ForTopic,
     /// The signature is wrong.
     #[error("the signature of the token is wrong")]
     Signature,
+    /// The signature of a token that names an app is wrong.
+    #[error(
+        "the signature of the token is wrong: it is made neither with a key of this gateway, nor with a secret of at least 32 bytes of the app that it names"
+    )]
+    NotOfApp,
     /// The token has expired.
     #[error("the token has expired")]
     Expired,
@@ -138,7 +152,7 @@ pub enum TokenError {
     NotConfigured,
     /// The user was logged out since the token was issued.
     #[error(
-        "the token was revoked: the user has to sign in again and get a new one, which has to have the claim `iat`"
+        "the token was revoked: the user has to sign in again and get a new one, whose claim `iat` is later than the logout; write it with a fraction of the second"
     )]
     Revoked,
     /// The key set is not loaded yet.
@@ -153,13 +167,13 @@ impl TokenError {
             Self::TooLarge => "too_large",
             Self::Malformed => "malformed",
             Self::Algorithm => "algorithm",
-            Self::UnknownKey => "unknown_key",
-            Self::Signature => "signature",
+            Self::UnknownKey | Self::KeyPending => "unknown_key",
+            Self::Signature | Self::NotOfApp => "signature",
             Self::Expired => "expired",
             Self::NotYetValid | Self::ValidSoon => "not_yet_valid",
             Self::Audience | Self::NoAudience => "audience",
             Self::Issuer => "issuer",
-            Self::Claim { .. } => "claim",
+            Self::Claim { .. } | Self::ForTopic => "claim",
             Self::OtherUser => "other_user",
             Self::Missing => "missing",
             Self::NotConfigured => "not_configured",
@@ -170,7 +184,15 @@ impl TokenError {
 
     /// Whether the same token may be accepted later.
     pub fn is_temporary(&self) -> bool {
-        matches!(self, Self::NoKeys | Self::ValidSoon)
+        matches!(self, Self::NoKeys | Self::KeyPending | Self::ValidSoon)
+    }
+
+    /// Whether no key has signed the token, so that another key may have.
+    pub(crate) fn is_about_keys(&self) -> bool {
+        matches!(
+            self,
+            Self::Algorithm | Self::Signature | Self::UnknownKey | Self::KeyPending | Self::NoKeys
+        )
     }
 }
 
@@ -197,7 +219,6 @@ impl Verifier {
             settings,
             jwks,
             no_audience: LogThrottle::default(),
-            endless: LogThrottle::default(),
         }
     }
 
@@ -215,62 +236,80 @@ impl Verifier {
         }
     }
 
-    /// Checks a token. If the token names an unknown key, this requests a new read of the key set
-    /// and waits for it, unless the last read is too recent.
+    /// Checks a token. An unknown key causes a read of the key set, and is final only after that.
     ///
     /// # Errors
     /// If the token is refused.
     pub async fn verify(&self, token: &str) -> Result<Grant, TokenError> {
-        let refused = match self.check(token, clock::wall_ms()) {
-            Err(refused @ (TokenError::UnknownKey | TokenError::NoKeys)) => refused,
-            settled => return settled,
+        let checked = self.check(token, clock::wall_ms());
+        let (Err(TokenError::KeyPending | TokenError::NoKeys), Some(jwks)) = (&checked, &self.jwks)
+        else {
+            return checked;
         };
 
-        match &self.jwks {
-            Some(jwks) if jwks.renewed().await => self.check(token, clock::wall_ms()),
-            _ => Err(refused),
+        let is_settled = jwks.look_up(token).await;
+        match self.check(token, clock::wall_ms()) {
+            Err(TokenError::KeyPending) if is_settled => Err(TokenError::UnknownKey),
+            checked => checked,
         }
     }
 
     /// Checks a token at the given time with the current keys.
     pub(super) fn check(&self, token: &str, now_ms: u64) -> Result<Grant, TokenError> {
-        if token.len() > TOKEN_BYTES_MAX {
-            return Err(TokenError::TooLarge);
-        }
-
-        let head = head(token)?;
-        let algorithm = algorithm_named(&head.alg).ok_or(TokenError::Algorithm)?;
+        let (head, algorithm) = head(token)?;
+        let kid = head.kid.as_deref();
 
         let changing = self.jwks.as_ref().and_then(JwksCache::keys);
-        let is_waiting = self.jwks.is_some() && changing.is_none();
         let own = self.settings.keys.current();
-        let keys = [Some(&*own), changing.as_deref()];
-        let named: Vec<_> = keys
+        let sets = [Some(&*own), changing.as_deref()];
+        let keys = sets
             .into_iter()
             .flatten()
-            .flat_map(|keys| keys.for_header(head.kid.as_deref()))
-            .collect();
+            .flat_map(|keys| keys.for_header(kid));
 
-        let mut refused = if is_waiting {
-            TokenError::NoKeys
-        } else if named.is_empty() {
-            TokenError::UnknownKey
-        } else {
-            TokenError::Algorithm
+        let may_get_key = self
+            .jwks
+            .as_ref()
+            .is_some_and(|jwks| jwks.may_have(algorithm));
+        let claims = match signed_claims(token, algorithm, keys) {
+            Ok(claims) => claims,
+            Err(refused) if !may_get_key || !refused.is_about_keys() => return Err(refused),
+            Err(refused) => {
+                return Err(match (changing, kid) {
+                    (None, _) => TokenError::NoKeys,
+                    (Some(keys), Some(kid)) if !keys.has_id(kid) => TokenError::KeyPending,
+                    (Some(keys), None) if keys.is_empty() => TokenError::KeyPending,
+                    (Some(_), _) => refused,
+                });
+            }
         };
-        for key in named {
-            if !key.algorithms.contains(&algorithm) {
-                continue;
-            }
-            match claims(token, algorithm, &key.key) {
-                Ok(claims) => return self.grant(claims, now_ms),
-                // The key set that is not loaded yet may have the right key.
-                Err(TokenError::Signature) if is_waiting => {}
-                Err(TokenError::Signature) => refused = TokenError::Signature,
-                Err(other) => return Err(other),
-            }
+
+        self.check_issuer(&claims)?;
+        self.check_audience(&claims)?;
+        self.grant(claims, now_ms)
+    }
+
+    /// App whose secret may have signed a token. Nothing is verified yet.
+    pub(crate) fn claimed_app(&self, token: &str) -> Option<String> {
+        let (_, algorithm) = head(token).ok()?;
+        if !is_symmetric(algorithm) {
+            return None;
         }
-        Err(refused)
+
+        let (signed, _) = token.rsplit_once('.')?;
+        payload(signed).ok()?.app(&self.settings.app_claim)
+    }
+
+    /// Checks a token with the keys of its [claimed app](Self::claimed_app). These sign for nobody
+    /// else, so the token needs neither an issuer nor an audience.
+    pub(crate) fn verify_for_app(&self, token: &str, keys: &KeySet) -> Result<Grant, TokenError> {
+        let (_, algorithm) = head(token)?;
+        let claims = signed_claims(token, algorithm, keys.for_header(None))?;
+
+        if claims.names("aud")?.is_some() {
+            self.check_audience(&claims)?;
+        }
+        self.grant(claims, clock::wall_ms())
     }
 
     /// Checks that the token is from a configured issuer.
@@ -310,6 +349,14 @@ impl Verifier {
             return Err(TokenError::NoAudience);
         }
 
+        // Clerk and Keycloak name the application in `azp`.
+        if claims
+            .names("azp")?
+            .is_some_and(|named| is_any_of(&named, own))
+        {
+            return Ok(());
+        }
+
         // Access tokens of Amazon Cognito have the id of the application in `client_id` instead.
         let named = match named {
             Some(named) => Some(named),
@@ -324,9 +371,6 @@ impl Verifier {
 
     /// Checks the remaining claims at the given time, and reads the grant.
     fn grant(&self, mut claims: Claims, now_ms: u64) -> Result<Grant, TokenError> {
-        self.check_issuer(&claims)?;
-        self.check_audience(&claims)?;
-
         let leeway_ms = clock::millis(self.settings.leeway);
         let early_ms = claims
             .not_before_ms()?
@@ -340,27 +384,30 @@ impl Verifier {
             });
         }
 
-        // A client that connects within the leeway gets all of it, and is not disconnected at once.
-        let expires_ms = claims.expires_ms()?.map(|exp| {
-            if now_ms < exp {
-                exp
-            } else {
-                exp.saturating_add(leeway_ms)
-            }
-        });
-        if expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms) {
-            return Err(TokenError::Expired);
+        let Some(exp_ms) = claims.expires_ms()? else {
+            return Err(wrong(
+                "exp",
+                "is missing; give the end of the token in seconds since 1970",
+            ));
+        };
+        if exp_ms.saturating_sub(now_ms) > TOKEN_LIFE_MS_MAX + leeway_ms {
+            return Err(wrong("exp", "has to be at most 400 days ahead"));
         }
-        if expires_ms.is_some_and(|expires_ms| expires_ms > TIME_MS_MAX) && self.endless.is_due() {
-            tracing::warn!(
-                "a token never expires: its `exp` seems to be in milliseconds, and has to be in seconds"
-            );
+
+        // A client that connects within the leeway gets all of it, and is not disconnected at once.
+        let expires_ms = if now_ms < exp_ms {
+            exp_ms
+        } else {
+            exp_ms + leeway_ms
+        };
+        if expires_ms <= now_ms {
+            return Err(TokenError::Expired);
         }
 
         claims.grant(
             &self.settings.user_claim,
             &self.settings.app_claim,
-            expires_ms,
+            Some(expires_ms),
         )
     }
 }
@@ -371,14 +418,33 @@ fn is_any_of(named: &[&str], known: &[String]) -> bool {
         .any(|name| known.iter().any(|known| known == name))
 }
 
-/// Claims of a token, if this key signed it. The caller has checked that the algorithm fits the
-/// key.
-fn claims(token: &str, algorithm: Algorithm, key: &DecodingKey) -> Result<Claims, TokenError> {
+/// Claims of a token, if one of these keys has signed it.
+fn signed_claims<'a>(
+    token: &str,
+    algorithm: Algorithm,
+    keys: impl Iterator<Item = &'a Key>,
+) -> Result<Claims, TokenError> {
     let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
-    if !verify(signature, signed.as_bytes(), key, algorithm) {
-        return Err(TokenError::Signature);
-    }
 
+    let mut refused = TokenError::UnknownKey;
+    for Key {
+        algorithms, key, ..
+    } in keys
+    {
+        if algorithms.contains(&algorithm) {
+            if verify(signature, signed.as_bytes(), key, algorithm) {
+                return payload(signed);
+            }
+            refused = TokenError::Signature;
+        } else if refused == TokenError::UnknownKey {
+            refused = TokenError::Algorithm;
+        }
+    }
+    Err(refused)
+}
+
+/// Claims in the signed part of a token.
+fn payload(signed: &str) -> Result<Claims, TokenError> {
     let (_, claims) = signed.split_once('.').ok_or(TokenError::Malformed)?;
     let claims = URL_SAFE_NO_PAD
         .decode(claims)
@@ -388,7 +454,10 @@ fn claims(token: &str, algorithm: Algorithm, key: &DecodingKey) -> Result<Claims
         .map_err(|_| TokenError::Malformed)
 }
 
-fn head(token: &str) -> Result<TokenHeader, TokenError> {
+fn head(token: &str) -> Result<(TokenHeader, Algorithm), TokenError> {
+    if token.len() > TOKEN_BYTES_MAX {
+        return Err(TokenError::TooLarge);
+    }
     let mut parts = token.split('.');
     let (Some(head), Some(_), Some(_), None) =
         (parts.next(), parts.next(), parts.next(), parts.next())
@@ -400,9 +469,8 @@ fn head(token: &str) -> Result<TokenHeader, TokenError> {
         .decode(head)
         .map_err(|_| TokenError::Malformed)?;
     let head: TokenHeader = serde_json::from_slice(&head).map_err(|_| TokenError::Malformed)?;
-    if head.crit.is_some() {
-        Err(TokenError::Algorithm)
-    } else {
-        Ok(head)
+    match algorithm_named(&head.alg) {
+        Some(algorithm) if head.crit.is_none() => Ok((head, algorithm)),
+        _ => Err(TokenError::Algorithm),
     }
 }

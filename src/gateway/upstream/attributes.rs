@@ -21,6 +21,8 @@ pub(crate) struct RequestAttributes {
     pub(super) headers: BTreeMap<String, String>,
     pub(super) query: BTreeMap<String, String>,
     pub(super) trace: Option<Arc<Trace>>,
+    /// Whether the cookie or headers were left out, because a foreign page sent the request.
+    pub(super) is_withheld: bool,
 }
 
 impl From<Option<Arc<str>>> for RequestAttributes {
@@ -52,7 +54,16 @@ impl RequestAttributes {
             headers: settings.connect_headers.iter().filter_map(named).collect(),
             query: parameters(request.uri(), &settings.connect_query),
             trace,
+            is_withheld: false,
         }
+    }
+
+    /// Leaves out the credentials that a browser adds for any page. A proxy may have turned them
+    /// into headers.
+    pub(crate) fn withhold_credentials(&mut self) {
+        self.is_withheld = self.cookie.is_some() || !self.headers.is_empty();
+        self.cookie = None;
+        self.headers.clear();
     }
 
     /// Attributes of a connected client, whose headers are no longer known.

@@ -16,7 +16,7 @@ use switchboard_deadline::Deadline;
 use switchboard_push::trace::{Trace, UPSTREAM_LOG, log_hop, log_traced};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::LogThrottle;
-use switchboard_runtime::net::http::{ClientError, Response};
+use switchboard_runtime::net::http::{Client, ClientError, Response};
 use switchboard_wire::http::{AdmissionBody, InApp};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -137,7 +137,11 @@ impl AuthService {
         metrics: &GatewayMetrics,
     ) -> Option<Self> {
         Some(Self {
-            service: Service::new(settings.connect_url.clone()?, settings.signer.clone()),
+            service: Service::new(
+                settings.connect_url.clone()?,
+                settings.signer.clone(),
+                Client::confidential(),
+            ),
             gateway: gateway.to_owned(),
             within: settings.timeout,
             metrics: metrics.clone(),
@@ -165,7 +169,14 @@ impl AuthService {
     ) -> Result<T, AdmissionError> {
         let began = Instant::now();
         let post = PostContext::new(attributes.trace.as_deref());
-        let decided = self.decide(claimed, attributes, &post, grant).await;
+        let mut decided = self.decide(claimed, attributes, &post, grant).await;
+        if attributes.is_withheld
+            && let Err(denied) = &mut decided
+            && denied.kind != AdmissionErrorKind::Temporary
+        {
+            denied.message += "; the cookies and headers of this page count only if \
+                               --client-allowed-origins lists its origin";
+        }
 
         let result = decided
             .as_ref()

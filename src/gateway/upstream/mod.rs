@@ -31,6 +31,7 @@ use futures_util::future::BoxFuture;
 use switchboard_directory::{ConnectionId, Serial, scope};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::attempts::AttemptPace;
+use switchboard_runtime::net::http::Client;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::http::{UpstreamBody, UpstreamKind};
 use tokio::time::sleep;
@@ -93,7 +94,7 @@ impl Upstream {
         let settings = &gateway.upstream;
         let url = settings.url.clone()?;
         Some(Arc::new(Self {
-            service: Service::new(url, settings.signer.clone()),
+            service: Service::new(url, settings.signer.clone(), Client::new()),
             queue: Mutex::new(OrderedQueue::new(settings.limits.clone())),
             notice_pace: Lock::default(),
             settings: settings.clone(),

@@ -70,20 +70,19 @@ impl Signing {
 #[derive(Debug)]
 pub(super) struct Service {
     url: String,
-    signing: Option<Signing>,
+    signing: Signing,
     http: Client,
     warnings: LogThrottle,
 }
 
 impl Service {
-    /// Without a `signer` the requests are not signed.
-    pub(super) fn new(url: String, signer: Option<Reloadable<Signer>>) -> Self {
-        let http = Client::new()
+    pub(super) fn new(url: String, signer: Reloadable<Signer>, http: Client) -> Self {
+        let http = http
             .answer_bytes_max(ANSWER_BYTES_MAX)
             .limit_attempts(PeerKind::Upstream);
         Self {
             url,
-            signing: signer.map(Signing::new),
+            signing: Signing::new(signer),
             http,
             warnings: LogThrottle::default(),
         }
@@ -104,19 +103,11 @@ impl Service {
                 .request(Method::POST, &self.url, headers, json.clone(), within)
         };
 
-        let answered = match self.signing.as_ref().map(Signing::current) {
-            Some(signed) => {
-                signed
-                    .post(
-                        (id, clock::wall_ms() / 1000, &json),
-                        within,
-                        send,
-                        |answer| answer.status,
-                    )
-                    .await
-            }
-            None => send(HeaderMap::new(), within).await,
-        };
+        let signed = self.signing.current();
+        let content = (id.as_str(), clock::wall_ms() / 1000, &json[..]);
+        let answered = signed
+            .post(content, within, send, |answer| answer.status)
+            .await;
 
         if let Err(error) = &answered {
             self.log_failure(trace, error);

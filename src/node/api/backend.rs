@@ -162,10 +162,6 @@ impl AccessBackend for NodeBackend {
     fn access_changes(&self) -> watch::Receiver<()> {
         self.requests.state.access_changes()
     }
-
-    fn has_had_apps(&self) -> bool {
-        self.requests.state.read().has_had_apps()
-    }
 }
 
 impl DirectoryBackend for NodeBackend {

@@ -14,6 +14,7 @@ use switchboard_wire::peer::WatchFrame;
 
 use super::closed_connections::{EndRecord, RetainedSessionEnd};
 use super::compression::decompress;
+use super::erasure::{Eraser, LiveApps};
 use super::event_json;
 use super::member_events::{MemberCursor, RetainedMembers};
 use super::owners::Owners;
@@ -116,6 +117,38 @@ impl Change {
             members: self.members.as_deref().map(RetainedMembers::record),
             owners: self.owners.clone(),
         }
+    }
+
+    /// Copy without the names and texts of removed apps; `None` if the change has none. Blocks.
+    pub(super) fn without_removed(&self, live: &LiveApps) -> Option<Arc<Self>> {
+        let mut eraser = Eraser::new(live, self.revision);
+        let mut events = Arc::unwrap_or_clone(self.events());
+        for event in &mut events {
+            eraser.event(event);
+        }
+
+        let mut members = self
+            .members
+            .as_deref()
+            .map(RetainedMembers::events)
+            .unwrap_or_default();
+        for event in &mut members {
+            eraser.member(event);
+        }
+
+        let ends = self
+            .ends
+            .iter()
+            .map(|end| end.with_events(|event| eraser.event(event)));
+        let ends = ends.collect();
+        if !eraser.has_erased {
+            return None;
+        }
+
+        let owners = self.owners.clone();
+        let (change, _) = Self::new(self.revision, self.at_ms, events, ends, members, owners);
+        change.compress();
+        Some(change)
     }
 
     fn frame_without_urls(&self) -> Encoded<WatchMessage> {

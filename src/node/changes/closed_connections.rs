@@ -141,6 +141,17 @@ impl RetainedSessionEnd {
         }
     }
 
+    /// Copy whose events have passed through `change`. Blocks if the list does not exist yet.
+    pub(super) fn with_events(&self, mut change: impl FnMut(&mut Event)) -> Self {
+        let closed = self.record().closed;
+        let events = (0..closed.len()).map(|row| {
+            let mut event = closed.event(row);
+            change(&mut event);
+            event
+        });
+        Self::of_events(self.event, self.server_cause, closed.epoch, events)
+    }
+
     pub(super) fn from_record(record: &EndRecord) -> Self {
         let closed = &record.closed;
         let events = (0..closed.len()).map(|row| closed.event(row));

@@ -76,6 +76,52 @@ impl SegmentFiles {
         }
     }
 
+    /// Removes the changes up to the floor of the hub from the files.
+    pub(super) fn cut_at_floor(&self, cluster_id: u64) -> io::Result<()> {
+        let mut cached = self.listing.lock();
+        *cached = None;
+        let Some(floor) = self.hub.final_floor() else {
+            return Ok(());
+        };
+
+        let mut listing = Listing::of(&self.dir, cluster_id)?;
+        listing.remove_within(0, floor)?;
+        let Some(file) = listing.covering(floor) else {
+            return Ok(());
+        };
+
+        let mut segment = file.segment()?;
+        segment.changes.retain(|change| change.revision > floor);
+        segment.after = floor;
+        self.write(&file_name(cluster_id, &segment), &segment.encode())?;
+        fs::remove_file(&file.path)
+    }
+
+    /// Erases the names and texts of removed apps from the files.
+    pub(super) fn erase_removed_apps(&self, cluster_id: u64) -> io::Result<()> {
+        // Each file has its own turn, so that a snapshot does not wait for all of them.
+        let mut after = 0;
+        loop {
+            let _writer = self.listing.lock();
+            let listing = Listing::of(&self.dir, cluster_id)?;
+            let applied = self.hub.follow().borrow().applied;
+            let next = listing.0.range(after + 1..).next();
+            let Some((_, file)) = next.filter(|(until, _)| **until <= applied) else {
+                return Ok(());
+            };
+            after = file.until;
+
+            let mut segment = file.segment()?;
+            if self
+                .hub
+                .live_apps()
+                .is_some_and(|live| segment.erase(&live))
+            {
+                self.write(&file_name(cluster_id, &segment), &segment.encode())?;
+            }
+        }
+    }
+
     /// Reads the changes up to `until` from the file that has this revision, if there is one.
     pub(crate) fn read(&self, cluster_id: u64, until: Revision) -> Option<Segment> {
         let mut listing = self.listing.lock();
@@ -114,10 +160,13 @@ impl SegmentFiles {
                 until = file.after;
                 continue;
             }
-            let Some(segment) = self.hub.segment(listing.start_for(until)?, until) else {
+            let Some(mut segment) = self.hub.segment(listing.start_for(until)?, until) else {
                 return Ok(());
             };
 
+            if let Some(live) = self.hub.live_apps() {
+                segment.erase(&live);
+            }
             let bytes = segment.encode();
             room = room
                 .checked_sub(bytes.len() as u64)
@@ -136,7 +185,7 @@ impl SegmentFiles {
 
     fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         if !self.dir.exists() {
-            fs::create_dir(&self.dir)?;
+            switchboard_raft::make_private(&self.dir)?;
             File::open(self.dir.join(".."))?.sync_all()?;
         }
 
@@ -147,6 +196,12 @@ impl SegmentFiles {
 
         fs::rename(temporary, self.dir.join(name))?;
         File::open(&self.dir)?.sync_all()
+    }
+}
+
+impl SegmentFile {
+    fn segment(&self) -> io::Result<Segment> {
+        Segment::decode(&fs::read(&self.path)?, self.until)
     }
 }
 

@@ -8,12 +8,13 @@ mod gap;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use switchboard_directory::{Directory, Event, MemberEvent, Revision, scope};
+use switchboard_directory::{Apps, Directory, Event, MemberEvent, Revision, scope};
 use switchboard_runtime::threads;
 use tokio::sync::{Notify, watch};
 
 use super::change::Change;
 use super::closed_connections::RetainedSessionEnd;
+use super::erasure::LiveApps;
 use super::interests::Interests;
 use super::owners::Owners;
 use super::user_index::{EventIndex, EventPlace, IndexKey};
@@ -57,6 +58,8 @@ pub(crate) struct WatchHub {
     release: watch::Sender<Option<Revision>>,
     /// Values that take milliseconds to free, which applying must not wait for.
     dropped: Mutex<Vec<Garbage>>,
+    /// Apps of the state; `None` while the cluster has never had one.
+    apps: watch::Sender<Option<Apps>>,
     retention: Retention,
     pub(super) key: IndexKey,
     pub(crate) interests: Arc<Interests>,
@@ -91,6 +94,8 @@ struct RetainedChanges {
     snapshot: Revision,
     /// Whether a limit has displaced a change.
     is_full: bool,
+    /// Time before which changes have passed half of the maximum age.
+    half_age_ms: u64,
     events: usize,
     bytes: usize,
     /// Index of the changes after the snapshot.
@@ -137,6 +142,7 @@ impl WatchHub {
             backfill: watch::Sender::new(None),
             release: watch::Sender::new(None),
             dropped: Mutex::default(),
+            apps: watch::Sender::new(None),
             retention,
             interests: Arc::default(),
         }
@@ -195,12 +201,39 @@ impl WatchHub {
     /// large it is.
     fn shrink(&self, held: &mut RetainedChanges) {
         let Retention { events, bytes } = self.retention;
+        self.drop_while(held, |held| {
+            (held.events > events || held.bytes > bytes) && held.changes.len() > 1
+        });
+    }
+
+    /// Drops the changes that are older than `age_ms`.
+    pub(super) fn expire(&self, now_ms: u64, age_ms: u64) {
+        let is_old = |kept: &RetainedChange| kept.change.at_ms < now_ms.saturating_sub(age_ms);
+
+        let mut held = self.held();
+        held.half_age_ms = now_ms.saturating_sub(age_ms / 2);
+        self.drop_while(&mut held, |held| held.changes.front().is_some_and(is_old));
+        self.publish_unsettled(&held);
+    }
+
+    /// Whether the first change from a revision on has reached half of the maximum age.
+    pub(crate) fn is_aging(&self, revision: Revision) -> bool {
+        let held = self.held();
+        let first = held
+            .changes
+            .partition_point(|kept| kept.change.revision < revision);
+        held.changes
+            .get(first)
+            .is_some_and(|kept| kept.change.at_ms < held.half_age_ms)
+    }
+
+    fn drop_while(&self, held: &mut RetainedChanges, is_due: impl Fn(&RetainedChanges) -> bool) {
         let mut freed = 0;
         let mut later = Vec::new();
 
-        while (held.events > events || held.bytes > bytes) && held.changes.len() > 1 {
+        while is_due(held) {
             let RetainedChange { change, bytes } =
-                held.changes.pop_front().expect("there is more than one");
+                held.changes.pop_front().expect("only a change is due");
             held.floor = change.revision;
             held.is_full = true;
             held.events -= change.len();
@@ -318,6 +351,24 @@ impl WatchHub {
             held.app_starts.retain(|_, start| *start > held.floor);
         }
         held.app_starts.insert(Arc::clone(app), revision);
+    }
+
+    /// Records the apps of a state, before the changes of its revision are published.
+    pub(crate) fn note_apps(&self, directory: &Directory) {
+        let apps = directory.has_had_apps().then(|| directory.apps().clone());
+        self.apps.send_replace(apps);
+    }
+
+    /// Subscribes to the apps.
+    pub(super) fn follow_apps(&self) -> watch::Receiver<Option<Apps>> {
+        self.apps.subscribe()
+    }
+
+    /// Apps that exist after all published changes; `None` if the cluster has never had one.
+    pub(super) fn live_apps(&self) -> Option<LiveApps> {
+        let apps = self.apps.borrow().clone()?;
+        let starts = self.held().app_starts.clone();
+        Some(LiveApps { apps, starts })
     }
 
     /// Revision up to which the changes under the id of an app belong to a removed app; 0 if none
@@ -507,6 +558,7 @@ impl RetainedChanges {
             floor,
             snapshot: floor,
             is_full: false,
+            half_age_ms: 0,
             events: 0,
             bytes: 0,
             by_user: EventIndex::new(retention.events, key),

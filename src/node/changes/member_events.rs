@@ -75,6 +75,21 @@ impl RetainedMembers {
         })
     }
 
+    /// Events, in order.
+    pub(super) fn events(&self) -> Vec<MemberEvent> {
+        let mut cursor = self.cursor();
+        let mut events = Vec::with_capacity(self.len);
+        while let Some(record) = cursor.next_record() {
+            events.push(MemberEvent {
+                topic: record.topic.into(),
+                user: record.user.into(),
+                is_join: record.is_join,
+                is_alone: record.is_alone,
+            });
+        }
+        events
+    }
+
     /// Number of events.
     pub(super) fn len(&self) -> usize {
         self.len

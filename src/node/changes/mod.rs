@@ -3,7 +3,9 @@
 pub(super) mod change;
 pub(super) mod closed_connections;
 mod compression;
+pub(super) mod erasure;
 pub(super) mod event_json;
+pub(super) mod expiry;
 pub(super) mod files;
 pub(super) mod hub;
 pub(super) mod interests;

@@ -16,6 +16,7 @@ use switchboard_directory::Revision;
 
 use super::change::{Change, ChangeRecord};
 use super::compression::decompress;
+use super::erasure::LiveApps;
 use super::user_index::{IndexKey, Tag, UserEvent};
 
 const MAGIC: &[u8; 7] = b"SWBEVTS";
@@ -43,6 +44,18 @@ struct SegmentRecord {
 }
 
 impl Segment {
+    /// Erases the names and texts of removed apps, and returns whether there were any. Blocks.
+    pub(super) fn erase(&mut self, live: &LiveApps) -> bool {
+        let mut has_erased = false;
+        for change in &mut self.changes {
+            if let Some(erased) = change.without_removed(live) {
+                *change = erased;
+                has_erased = true;
+            }
+        }
+        has_erased
+    }
+
     /// Encodes the segment. Blocks, because it may have to list the connections of a session.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let record = SegmentRecord {

@@ -818,3 +818,25 @@ fn revocations_and_delayed_webhooks_keep_their_form() {
     };
     check_frame("revocations-5.hex", &WatchMessage::Revocations(revocations));
 }
+
+#[test]
+fn a_key_without_topics_and_an_app_without_a_key_have_format_13() {
+    let key = ApiKey {
+        topics: ApiKey::stored_patterns(Vec::new()),
+        ..key("users")
+    };
+    let app = |id| Command::App(AppCommand::Put(Arc::new(App::new(id, "", "secret", 1))));
+    let entries = [Command::PutKey(key.clone()), app("blog"), app("shop")].map(|command| Entry {
+        at_ms: 1_700_000_000_000,
+        commands: vec![command],
+    });
+
+    let mut directory = Directory::default();
+    for (revision, entry) in (1..).zip(&entries) {
+        directory.apply(revision, entry);
+    }
+
+    let read = check_format(13, &entries, &[13, 13, 13], &directory);
+    assert_eq!(read.key(&key.hash).map(|read| &**read), Some(&key));
+    assert_eq!((read.apps().len(), read.apps().with_key("")), (2, None));
+}

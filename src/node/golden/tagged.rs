@@ -449,6 +449,7 @@ fn answers_to_queries_keep_their_form() {
     let offer = ResumeOffer {
         topics: vec![topic.clone()],
         with_presence: vec![topic.clone()],
+        authorized_presence: Vec::new(),
         decisions: decisions(),
     };
     let tails = vec![Arc::new(

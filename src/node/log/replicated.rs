@@ -179,6 +179,7 @@ impl ReplicatedDirectory {
 
         // These follow under the lock, so that no reader finds them behind the state.
         if entry.commands.iter().any(can_end_access) {
+            self.hub.note_apps(&directory);
             self.access_changed.send_replace(());
         }
         self.publish_rules(&directory);
@@ -502,6 +503,7 @@ impl StateMachine for ReplicatedDirectory {
         let former = {
             let mut directory = self.write();
             let former = std::mem::replace(&mut *directory, restored);
+            self.hub.note_apps(&directory);
             self.access_changed.send_replace(());
             self.comeback.note_load(&directory);
             self.departed.note_gap(index);

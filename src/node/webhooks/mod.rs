@@ -55,12 +55,13 @@ impl Webhooks {
         leases: Leases,
         proposals: Proposals,
         feeds: Arc<Feeds>,
-        http: Client,
+        [http, http_of_apps]: [Client; 2],
         secrets: WebhookSecrets,
         dead_after: Duration,
     ) -> Self {
         let record: ProposeFn = Arc::new(move |command| record(proposals.clone(), command).boxed());
         let http = http.answer_bytes_max(ANSWER_BYTES_MAX);
+        let http_of_apps = http_of_apps.answer_bytes_max(ANSWER_BYTES_MAX);
         let process = Arc::clone(&feeds.process);
         let retry_policy = RetryPolicy::new(dead_after);
 
@@ -70,6 +71,7 @@ impl Webhooks {
             shared: SenderContext {
                 feeds,
                 http,
+                http_of_apps,
                 secrets,
                 record,
                 retry_policy,

@@ -28,6 +28,8 @@ pub(super) type ProposeFn = Arc<dyn Fn(Command) -> BoxFuture<'static, bool> + Se
 pub(super) struct SenderContext {
     pub(super) feeds: Arc<Feeds>,
     pub(super) http: Client,
+    /// Client for the webhooks of apps.
+    pub(super) http_of_apps: Client,
     pub(super) secrets: WebhookSecrets,
     pub(super) record: ProposeFn,
     pub(super) retry_policy: RetryPolicy,
@@ -55,6 +57,11 @@ impl SenderContext {
         registered: &Registered,
         grace: Duration,
     ) -> WebhookSender<ChangeRoute> {
+        let http = match registered.webhook.app() {
+            Some(_) => &self.http_of_apps,
+            None => &self.http,
+        };
+
         WebhookSender::new(
             self.retry_policy,
             self.report_every,
@@ -62,7 +69,7 @@ impl SenderContext {
             |from| ChangeRoute {
                 id,
                 post: Arc::new(SignedPoster::new(
-                    self.http.clone(),
+                    http.clone(),
                     self.secrets.clone(),
                     id,
                     &registered.webhook,

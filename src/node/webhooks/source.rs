@@ -76,10 +76,12 @@ impl Source {
         self.first_waiting.unwrap_or(self.read)
     }
 
-    /// Whether a place is in the older half of the retained revisions, once the node drops any.
+    /// Whether a place is in the older half of the retained revisions, once the node drops any, or
+    /// in the older half of their time.
     pub(super) fn is_expiring(&self, place: FeedPlace) -> bool {
         let floor = self.feeds.hub.floor();
-        floor > 0 && place.revision <= floor.midpoint(self.read.revision)
+        let is_displaced_soon = floor > 0 && place.revision <= floor.midpoint(self.read.revision);
+        is_displaced_soon || self.feeds.hub.is_aging(place.revision)
     }
 
     /// Waits for the next item. Cancel-safe.

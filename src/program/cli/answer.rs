@@ -90,7 +90,7 @@ impl CommandError {
                 "; see `switchboard status`, or try again when a majority of the nodes runs"
             }
             ErrorCode::Unauthorized => {
-                "; give a key with --key-file FILE, SWITCHBOARD_KEY or --profile NAME"
+                "; give a key with --key-file FILE, SWITCHBOARD_KEY or --profile NAME (a profile has its key only for its own addresses)"
             }
             ErrorCode::Forbidden => {
                 "; give another key with --key-file FILE, SWITCHBOARD_KEY or --profile NAME"

@@ -1,5 +1,6 @@
 //! Requests of the verbs, which the SDK sends, and the messages and exit codes without an answer.
 
+use std::convert::identity;
 use std::future::ready;
 use std::time::Duration;
 
@@ -45,6 +46,11 @@ fn with_scheme(api: &str, scheme: &str) -> String {
     }
 }
 
+/// Whether two texts name the same API.
+pub(super) fn is_same_api(one: &str, other: &str) -> bool {
+    with_scheme(one.trim(), SCHEME).eq_ignore_ascii_case(&with_scheme(other.trim(), SCHEME))
+}
+
 /// Adds an API to the settings of the SDK, which would take a comma for the end of the URL.
 fn with_api(settings: ClientBuilder, url: &str) -> ClientBuilder {
     settings.or(&url.replace(',', "%2C"))
@@ -77,16 +83,26 @@ pub(super) struct ApiClient {
     settings: ClientBuilder,
     /// Time limit of each request at all APIs together, if the user names one.
     timeout: Option<Duration>,
+    /// Whether the key may go to the configured APIs only.
+    is_key_bound: bool,
     /// Exit code after a request that may have taken effect, if the verb has its own.
     exit_after_loss: Option<Exit>,
 }
 
-/// Settings of the SDK without its addresses, and the URLs of the APIs.
+/// Settings of the SDK without its addresses, and the URLs of the APIs. `adapt` changes the client
+/// that opens the connections.
 fn settings(
     options: &ApiOptions,
-    connections: http::Client,
+    endpoint: Endpoint,
+    adapt: impl FnOnce(http::Client) -> http::Client,
 ) -> Result<(ClientBuilder, Vec<String>), CommandError> {
-    let Endpoint { apis, key } = options.endpoint()?;
+    let Endpoint { apis, key, .. } = endpoint;
+    let has_secrets = key.is_some() || apis.iter().any(|api| api.contains('@'));
+    let connections = adapt(if has_secrets {
+        http::Client::confidential()
+    } else {
+        http::Client::new()
+    });
 
     let mut settings = Client::builder("").transport(transport::through(connections));
     if let Some(key) = key {
@@ -123,15 +139,19 @@ fn build(mut settings: ClientBuilder, apis: &[String]) -> Result<Client, Command
 
 /// Creates the SDK's client for a bridge, which limits its attempts at an API that keeps failing.
 pub(super) fn for_bridge(options: &ApiOptions) -> Result<Client, CommandError> {
-    let connections = http::Client::new().limit_attempts(PeerKind::Process);
-    let (settings, apis) = settings(options, connections)?;
+    let limited = |connections: http::Client| connections.limit_attempts(PeerKind::Process);
+    let (settings, apis) = settings(options, options.endpoint()?, limited)?;
     build(settings, &apis)
 }
 
 impl ApiClient {
     pub(super) fn new(options: &ApiOptions) -> Result<Self, CommandError> {
-        let (settings, apis) = settings(options, http::Client::new())?;
+        let endpoint = options.endpoint()?;
+        let is_key_bound = endpoint.is_key_bound;
+        let (settings, apis) = settings(options, endpoint, identity)?;
+
         Ok(Self {
+            is_key_bound,
             client: build(settings.clone(), &apis)?.into(),
             apis,
             settings,
@@ -282,6 +302,7 @@ impl ApiClient {
         let exit = self.exit_of(timeout.unwrap_or(last));
         let advice = match exit {
             _ if last.kind == NoAnswerKind::WrongPort => "correct the port in --api",
+            Exit::Usage => "correct --api",
             Exit::Timeout => "give it more time with --timeout, or name another API with --api",
             _ => "name a running cluster with --api, or start one with `switchboard dev`",
         };
@@ -304,7 +325,13 @@ impl ApiClient {
         path: &str,
         within: Duration,
     ) -> Result<OpenAnswer, NoAnswer> {
-        let client = with_api(self.settings.clone(), &self.url(api)).build();
+        let url = self.url(api);
+        if self.is_key_bound && !self.apis.iter().any(|own| is_same_api(own, &url)) {
+            let why = format!("the profile does not list {url}, and its key goes nowhere else");
+            return Err(NoAnswer::new(NoAnswerKind::Other, why));
+        }
+
+        let client = with_api(self.settings.clone(), &url).build();
         let client = client.map_err(|error| NoAnswer::new(NoAnswerKind::Url, error.to_string()))?;
 
         let request = ApiRequest::get(path.to_owned(), self.timeout.unwrap_or(within));

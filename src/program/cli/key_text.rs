@@ -6,7 +6,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use switchboard_runtime::secret_file::read_secret;
+use switchboard_runtime::secret_file::{SecretFileError, UnfitLine, read_secret};
 
 use super::{CommandError, Exit};
 
@@ -31,16 +31,20 @@ impl FromStr for KeyText {
 }
 
 impl KeyText {
-    /// Reads a key from a file with one line.
+    /// Reads a file with one key.
     pub(super) fn read(file: &Path) -> Result<Self, CommandError> {
-        let refused = |why: String| CommandError::new(Exit::Usage, format!("--key-file: {why}"));
-        let text = read_secret(file).map_err(|error| refused(error.to_string()))?;
-        match text.trim() {
-            "" => Err(refused(format!(
-                "{} is empty; it has to contain a key",
-                file.display()
-            ))),
-            key => Ok(Self(key.to_owned())),
+        read_secret(file).map(Self).map_err(|error| refused(&error))
+    }
+
+    /// Like [`Self::read`]; `None` for a file in PEM, which is meant for `switchboard token`.
+    pub(super) fn read_unless_pem(file: &Path) -> Result<Option<Self>, CommandError> {
+        match read_secret(file) {
+            Ok(key) => Ok(Some(Self(key))),
+            Err(SecretFileError::Unfit {
+                why: UnfitLine::Pem,
+                ..
+            }) => Ok(None),
+            Err(error) => Err(refused(&error)),
         }
     }
 
@@ -48,4 +52,8 @@ impl KeyText {
     pub(super) fn reveal(&self) -> &str {
         &self.0
     }
+}
+
+fn refused(error: &SecretFileError) -> CommandError {
+    CommandError::new(Exit::Usage, format!("--key-file: {error}"))
 }

@@ -75,10 +75,12 @@ pub struct CreateArgs {
         required = true
     )]
     pub roles: Vec<String>,
-    /// Users that the key reaches: * matches any characters. Repeatable. By default, all users
+    /// Users that the key reaches: * matches any characters. Repeatable. By default, all users,
+    /// but none in a key with --topic
     #[arg(long = "user", value_name = "PATTERN")]
     pub users: Vec<String>,
-    /// Topics that the key reaches: * matches any characters. Repeatable. By default, all topics
+    /// Topics that the key reaches: * matches any characters. Repeatable. By default, all topics,
+    /// but none in a key with --user
     #[arg(long = "topic", value_name = "PATTERN")]
     pub topics: Vec<String>,
     /// Maximum requests per second, at each process. 0 is no limit
@@ -149,12 +151,10 @@ fn show(
         "used by servers",
     ];
     let mut table = output.table(&columns, &[]);
-    let all = |patterns: &[String]| {
-        if patterns.is_empty() {
-            String::from("all")
-        } else {
-            patterns.join(",")
-        }
+    let all = |patterns: &[String]| match patterns {
+        [] => String::from("none"),
+        [only] if only == "*" => String::from("all"),
+        _ => patterns.join(","),
     };
 
     for InApp { app, value: key } in keys {
@@ -241,7 +241,7 @@ fn is_last_admin(name: &str, keys: &Answer) -> bool {
             .as_deref()
             .and_then(clock::wall_ms_of)
             .is_some_and(|ms| ms <= clock::wall_ms());
-        let is_unlimited = app.is_none() && key.users.is_empty() && key.topics.is_empty();
+        let is_unlimited = app.is_none() && key.users == ["*"] && key.topics == ["*"];
         is_unlimited && !has_ended && key.roles.iter().any(|role| role == "admin")
     };
 

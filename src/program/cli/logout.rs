@@ -51,9 +51,6 @@ pub(super) async fn run(args: &LogoutArgs) -> Result<(), CommandError> {
             "{user} is logged out everywhere; tokens issued since {issued_before} are valid"
         );
         print::sentence(&line)?;
-        print::note(
-            "Your own servers check no such tokens; `switchboard kick` closes connections there.",
-        );
     }
     Ok(())
 }

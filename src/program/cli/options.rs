@@ -12,6 +12,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use switchboard_directory::limits::is_app_key;
 use switchboard_runtime::net::http::Authorities;
 
+use super::http::is_same_api;
 use super::key_text::KeyText;
 use super::name_kind::NameKind;
 use super::profiles::Profile;
@@ -21,10 +22,6 @@ use super::{CommandError, Exit, OutputOptions, times};
 const API: &str = "SWITCHBOARD_API";
 const KEY: &str = "SWITCHBOARD_KEY";
 const KEY_FILE: &str = "SWITCHBOARD_KEY_FILE";
-
-/// Start of private keys and certificates. `key_file` in a configuration file can be meant for
-/// `switchboard token`.
-const PEM: &str = "-----BEGIN";
 
 /// URLs and key of the API, time limit, and output format.
 #[derive(Debug, Clone)]
@@ -152,6 +149,8 @@ pub(super) struct Endpoint {
     /// URLs, tried in order.
     pub(super) apis: Vec<String>,
     pub(super) key: Option<KeyText>,
+    /// Whether the key is that of a profile, and so only for these URLs.
+    pub(super) is_key_bound: bool,
 }
 
 impl ApiOptions {
@@ -208,33 +207,44 @@ impl ApiOptions {
             authorities.trust();
         }
 
-        self.with(profile)
+        self.with(&profile)
     }
 
-    /// API to call, with this profile.
-    pub(super) fn with(&self, profile: Profile) -> Result<Endpoint, CommandError> {
-        let key = self.strongest_key(&profile)?;
-        let is_of_profile = self.api == Source::Default && !profile.api.is_empty();
+    /// API to call, with this profile. The key of a profile and its addresses belong together.
+    pub(super) fn with(&self, profile: &Profile) -> Result<Endpoint, CommandError> {
+        let has_addresses = !profile.api.is_empty();
+        let is_of_profile = self.api == Source::Default && has_addresses;
         let apis = if is_of_profile {
-            profile.api
+            &profile.api
         } else {
-            self.flags.api.clone()
+            &self.flags.api
+        };
+        let endpoint = |key, is_key_bound| Endpoint {
+            apis: apis.clone(),
+            key,
+            is_key_bound,
         };
 
-        Ok(Endpoint { apis, key })
-    }
-
-    /// Key of the strongest source that has one.
-    fn strongest_key(&self, profile: &Profile) -> Result<Option<KeyText>, CommandError> {
         for source in [Source::Flag, Source::Environment] {
             if let Some(key) = self.key_from(source)? {
-                return Ok(Some(key));
+                return Ok(endpoint(Some(key), false));
             }
         }
-        if let Some(key) = profile.key()? {
-            return Ok(Some(key));
+
+        let is_own = |api: &String| profile.api.iter().any(|own| is_same_api(own, api));
+        if (!has_addresses || apis.iter().all(is_own))
+            && let Some(key) = profile.key()?
+        {
+            return Ok(endpoint(Some(key), has_addresses));
         }
-        self.key_from(Source::Default)
+
+        // The key of a configuration file is not meant for the API of a profile.
+        let key = if is_of_profile {
+            None
+        } else {
+            self.key_from(Source::Default)?
+        };
+        Ok(endpoint(key, false))
     }
 
     /// Key that was given by this source, as text or in a file.
@@ -258,9 +268,11 @@ impl ApiOptions {
             (Some(key), _) => Ok(Some(key.clone())),
             (None, Some(file)) => {
                 crate::start_files::note("--key-file", file);
-                let key = KeyText::read(file)?;
-                let is_signing_key = source == Source::Default && key.reveal().starts_with(PEM);
-                Ok(if is_signing_key { None } else { Some(key) })
+                if source == Source::Default {
+                    KeyText::read_unless_pem(file)
+                } else {
+                    KeyText::read(file).map(Some)
+                }
             }
             (None, None) => Ok(None),
         }
@@ -279,7 +291,7 @@ mod tests {
         api: ApiOptions,
     }
 
-    fn endpoint(words: &[&str], profile: Profile) -> Result<Endpoint, CommandError> {
+    fn endpoint(words: &[&str], profile: &Profile) -> Result<Endpoint, CommandError> {
         Line::try_parse_from(["x"].iter().chain(words))
             .unwrap()
             .api
@@ -297,23 +309,36 @@ mod tests {
             key: key("of-profile"),
             ..Profile::default()
         };
-        let chosen = endpoint(&[], profile.clone()).unwrap();
+        let chosen = endpoint(&[], &profile).unwrap();
         assert_eq!(
             chosen,
             Endpoint {
                 apis: vec!["https://p".into()],
-                key: key("of-profile")
+                key: key("of-profile"),
+                is_key_bound: true
             }
         );
-        let chosen = endpoint(&["--api", "a:1", "--key", " of-flag\n"], profile).unwrap();
+        for (api, expected) in [
+            ("https://p/", key("of-profile")),
+            ("http://p", None),
+            ("https://p,https://q", None),
+        ] {
+            assert_eq!(
+                endpoint(&["--api", api], &profile).unwrap().key,
+                expected,
+                "{api}"
+            );
+        }
+        let chosen = endpoint(&["--api", "a:1", "--key", " of-flag\n"], &profile).unwrap();
         assert_eq!(
             chosen,
             Endpoint {
                 apis: vec!["a:1".into()],
-                key: key("of-flag")
+                key: key("of-flag"),
+                is_key_bound: false
             }
         );
-        let chosen = endpoint(&[], Profile::default()).unwrap();
+        let chosen = endpoint(&[], &Profile::default()).unwrap();
         assert_eq!((chosen.apis.len(), chosen.key), (2, None));
     }
 
@@ -322,13 +347,13 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let path = file.path().to_str().unwrap();
         std::fs::write(path, "swk_hush\r\n").unwrap();
-        let chosen = endpoint(&["--key-file", path], Profile::default()).unwrap();
+        let chosen = endpoint(&["--key-file", path], &Profile::default()).unwrap();
         assert_eq!(chosen.key.as_ref().map(KeyText::reveal), Some("swk_hush"));
         assert!(!format!("{chosen:?}").contains("hush"));
-        let both = endpoint(&["--key-file", path, "--key", "k"], Profile::default()).unwrap_err();
+        let both = endpoint(&["--key-file", path, "--key", "k"], &Profile::default()).unwrap_err();
         assert!(both.message.contains("only one"), "{both}");
         std::fs::write(path, "\n").unwrap();
-        let empty = endpoint(&["--key-file", path], Profile::default()).unwrap_err();
+        let empty = endpoint(&["--key-file", path], &Profile::default()).unwrap_err();
         assert!(
             empty.exit == Exit::Usage && empty.message.contains("is empty"),
             "{empty}"

@@ -570,7 +570,7 @@ fn apis_and_messages_are_checked_before_anything_is_sent() {
     else {
         panic!("status needs nothing")
     };
-    let apis = |options: &ApiOptions| options.with(Profile::default()).unwrap().apis;
+    let apis = |options: &ApiOptions| options.with(&Profile::default()).unwrap().apis;
     assert_eq!(
         apis(&args.api),
         ["http://127.0.0.1:8101", "http://127.0.0.1:7101"]

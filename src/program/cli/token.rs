@@ -9,10 +9,11 @@ use humantime::format_duration;
 use serde_json::{Map, Value, json};
 use switchboard_gateway::tokens::{
     ANY_AUDIENCE, Grant, JwksLocation, KeySet, Minter, Secret, Settings, TOKEN_BYTES_MAX,
-    TokenError, Verifier,
+    TOKEN_LIFE_MS_MAX, TokenError, Verifier,
 };
 use switchboard_runtime::clock;
 use switchboard_runtime::net::read_text;
+use switchboard_runtime::secret_file::SecretFile;
 use switchboard_wire::http::InApp;
 
 use super::print::{self, or_none};
@@ -68,7 +69,10 @@ pub struct MintArgs {
     /// Topics that the client may publish to, as patterns like those of --subscribe; repeatable
     #[arg(long = "publish", value_name = "PATTERN")]
     pub publish: Vec<String>,
-    /// Time until the token expires
+    /// Topics whose subscribers the client may see, as patterns; repeatable
+    #[arg(long = "presence", value_name = "PATTERN")]
+    pub presence: Vec<String>,
+    /// Time until the token expires, at most 400 days
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = super::times::duration)]
     pub expires: Duration,
     /// Further claims: meta, policy, max, …
@@ -114,7 +118,7 @@ pub struct MintArgs {
 /// Secret that is shared with gateways.
 #[derive(Debug, Clone, Args)]
 pub struct SecretArgs {
-    /// Files with the secret. The first one signs
+    /// Files with the secret of the gateways or of the app. The first secret signs
     #[arg(
         long,
         value_name = "FILE",
@@ -221,9 +225,9 @@ pub(super) fn minter(args: &MintArgs) -> Result<Minter, CommandError> {
     }
 
     if let Some(path) = args.secret.secret_file.first() {
-        let secret =
-            Secret::read(path).map_err(|error| usage(format!("--secret-file: {error}")))?;
-        return Minter::secret(secret.as_bytes(), algorithm)
+        let secrets = SecretFile::of_several(path).read();
+        let secrets = secrets.map_err(|error| usage(format!("--secret-file: {error}")))?;
+        return Minter::secret(secrets[0].as_bytes(), algorithm)
             .map_err(|error| unusable("secret-file", path, error));
     }
 
@@ -232,7 +236,7 @@ pub(super) fn minter(args: &MintArgs) -> Result<Minter, CommandError> {
             "nothing to sign with: give --key-file, a private key, or --secret-file, what gateways have",
         ))
     })?;
-    Minter::secret(secret.as_bytes(), algorithm)
+    Minter::secret(secret.reveal().as_bytes(), algorithm)
         .map_err(|error| usage(format!("the secret can't be used: {error}")))
 }
 
@@ -241,9 +245,19 @@ pub(super) fn claims(args: &MintArgs) -> Result<Map<String, Value>, CommandError
     let mut claims: Map<String, Value> = serde_json::from_str(further)
         .map_err(|error| usage(format!("--claims is no JSON object: {error}")))?;
 
-    let now_s = clock::wall_ms() / 1000;
+    if clock::millis(args.expires) > TOKEN_LIFE_MS_MAX {
+        return Err(usage(String::from(
+            "--expires: gateways accept at most 400 days",
+        )));
+    }
+
+    // A logout revokes a token of the same second unless `iat` shows that it is newer.
+    let now = Duration::from_millis(clock::wall_ms());
+    let now_s = now.as_secs();
     claims.insert(args.user_claim.clone(), json!(args.user));
-    claims.entry("iat").or_insert_with(|| json!(now_s));
+    claims
+        .entry("iat")
+        .or_insert_with(|| json!(now.as_secs_f64()));
     claims.insert(
         String::from("exp"),
         json!(now_s.saturating_add(args.expires.as_secs())),
@@ -266,6 +280,7 @@ pub(super) fn claims(args: &MintArgs) -> Result<Map<String, Value>, CommandError
         ("topics", &args.topics),
         ("subscribe", &args.subscribe),
         ("publish", &args.publish),
+        ("presence", &args.presence),
     ];
     for (name, texts) in rights.into_iter().chain([("aud", &audience)]) {
         if !texts.is_empty() {
@@ -331,12 +346,11 @@ fn token_from_stdin() -> Result<String, CommandError> {
 async fn settings(args: &VerifyArgs) -> Result<Settings, CommandError> {
     let mut keys = KeySet::default();
     for path in &args.secret.secret_file {
-        let secret =
-            Secret::read(path).map_err(|error| usage(format!("--secret-file: {error}")))?;
-        keys.add(KeySet::shared(&secret).map_err(|error| unusable("secret-file", path, error))?);
+        let of_file = KeySet::of_file(&SecretFile::of_several(path));
+        keys.add(of_file.map_err(|error| usage(format!("--secret-file: {error}")))?);
     }
     if let Some(secret) = &args.secret.secret {
-        let of_secret = KeySet::shared(secret);
+        let of_secret = KeySet::shared(secret.reveal());
         keys.add(of_secret.map_err(|error| usage(format!("the secret can't be used: {error}")))?);
     }
 
@@ -397,6 +411,7 @@ fn described(grant: &Grant) -> Value {
         "topics": rights.topics.iter().map(|topic| &**topic).collect::<Vec<_>>(),
         "subscribe": rights.subscribe.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "publish": rights.publish.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "presence": rights.presence.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "meta": meta,
     });
     json!(InApp::new(grant.app.as_deref(), described))
@@ -427,6 +442,10 @@ fn show(grant: &Grant) -> Result<(), CommandError> {
         (
             "publish",
             listed(rights.publish.iter().map(ToString::to_string).collect()),
+        ),
+        (
+            "presence",
+            listed(rights.presence.iter().map(ToString::to_string).collect()),
         ),
         ("meta", or_none(grant.meta.as_deref())),
     ])

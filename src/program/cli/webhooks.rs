@@ -201,13 +201,12 @@ async fn add(args: &WebhookArgs) -> Result<(), CommandError> {
 }
 
 fn secret_in(file: &Path) -> Result<String, CommandError> {
-    let text = read_secret(file).map_err(|error| {
+    read_secret(file).map_err(|error| {
         CommandError::new(
             Exit::Usage,
             format!("--secret-file: {error}; give a file with a secret"),
         )
-    })?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    })
 }
 
 async fn remove(id: &str, api: &ApiOptions) -> Result<(), CommandError> {

@@ -174,6 +174,7 @@ impl DevArgs {
             clients,
             peers,
             api: self.api()?,
+            anonymous_clients: true,
             tokens,
             origins,
             goim: self.goim.then(GoimSettings::default),

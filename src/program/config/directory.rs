@@ -12,8 +12,7 @@ use switchboard_node::{LogEngine, Settings};
 use switchboard_peer::lease;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::tls::PeerName;
-use switchboard_runtime::secret_file::read_secret;
-use switchboard_runtime::secrets::SECRET_CHARS_MIN;
+use switchboard_runtime::secret_file::{SECRET_BYTES_MIN, read_secret};
 
 use super::backups::BackupArgs;
 use super::goim_nodes::GoimNodesArgs;
@@ -131,6 +130,10 @@ pub struct DirectoryArgs {
     /// Maximum memory for these changes. The limit reached first applies
     #[arg(long, help_heading = HEADING, value_name = "SIZE", env = "SWITCHBOARD_RETAIN_BYTES", default_value = size_text(Settings::default().retain_bytes), value_parser = size)]
     pub retain_bytes: u64,
+
+    /// Maximum age of these changes, in memory and on disk
+    #[arg(long, help_heading = HEADING, value_name = "TIME", env = "SWITCHBOARD_RETAIN_AGE", default_value = time_text(Settings::default().retain_age), value_parser = duration)]
+    pub retain_age: Duration,
 
     /// Maximum changes from all gateways and services that wait at the leader. Further ones are
     /// refused temporarily
@@ -294,6 +297,11 @@ impl DirectoryArgs {
                 size_text(self.retain_bytes)
             ));
         }
+        if self.retain_age < Duration::from_secs(5) {
+            return refuse(String::from(
+                "--retain-age is at least 5s: with less, gateways would often have to load the directory again",
+            ));
+        }
         check_range("proposals-max", self.proposals_max, 64..=1_000_000, number)?;
 
         let security = self.security.load(PeerName::node(id), self.insecure)?;
@@ -338,6 +346,7 @@ impl DirectoryArgs {
             disk_reserve: self.disk_reserve,
             retain_events: self.retain_events,
             retain_bytes: self.retain_bytes,
+            retain_age: self.retain_age,
             proposals_max: self.proposals_max,
             memberships_max: self.member_limit.checked()?,
             api,
@@ -359,19 +368,18 @@ fn first_key(path: &Path) -> Result<ApiKey, ConfigError> {
     let refused = |why: &dyn Display| ConfigError(format!("--first-key-file: {why}"));
     crate::start_files::note("--first-key-file", path);
     let text = read_secret(path).map_err(|error| refused(&error))?;
-    let text = text.trim();
 
-    if text.chars().count() < SECRET_CHARS_MIN || text.contains(char::is_whitespace) {
+    if text.len() < SECRET_BYTES_MIN || text.contains(char::is_whitespace) {
         let advice = "`openssl rand -hex 32` prints one";
         return Err(refused(&format_args!(
-            "{} holds no key: it is one word of at least {SECRET_CHARS_MIN} characters; {advice}",
+            "{} holds no key: it is one word of at least {SECRET_BYTES_MIN} characters; {advice}",
             path.display()
         )));
     }
 
     Ok(ApiKey::unlimited(
         FIRST_KEY,
-        KeyHash::of(text),
+        KeyHash::of(&text),
         Role::Admin,
         clock::wall_ms(),
     ))

@@ -1,7 +1,9 @@
 //! Settings of a gateway.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
+use axum::http::Uri;
 use clap::Args;
 use switchboard_gateway::{ClientLimits, HEALTH_PATHS, ReplicaMode, Settings};
 use switchboard_runtime::net::http::{Network, Proxies};
@@ -157,7 +159,8 @@ pub struct GatewayArgs {
     #[arg(long, env = "SWITCHBOARD_PUSHER_ONLY")]
     pub pusher_only: bool,
 
-    /// Accept clients without credentials from other machines. They can connect as any user
+    /// Accept clients without credentials from other machines, also through a proxy. They can
+    /// connect as any user
     #[arg(long, env = "SWITCHBOARD_ANONYMOUS_CLIENTS")]
     pub anonymous_clients: bool,
 
@@ -214,7 +217,18 @@ impl GatewayArgs {
             ("listen-peer", &*self.listen_peer),
         ];
         check_loopback(self.insecure || security.authenticates(), &listeners).await?;
-        let accepts_clients = self.insecure || self.anonymous_clients || !is_anybody_let_in;
+        if security.authenticates() && !self.insecure && self.upstream.lacks_secret() {
+            return Err(ConfigError(String::from(
+                "requests to --connect-url and --upstream-url are signed: give --upstream-secret-file, and the \
+                 same secret to your service. `switchboard init` creates one as upstream.secret",
+            )));
+        }
+
+        let anonymous_clients = self.insecure || self.anonymous_clients;
+        let accepts_clients = anonymous_clients || !is_anybody_let_in;
+        if !accepts_clients {
+            check_unproxied(&self.trusted_proxies, self.advertise_url.as_deref())?;
+        }
 
         let goim = self.goim.settings(&self.client_path)?;
         if let Some(goim) = &goim {
@@ -239,6 +253,7 @@ impl GatewayArgs {
             listen_clients: self.listen_clients,
             client_paths: self.client_path,
             pusher_only: self.pusher_only,
+            anonymous_clients,
             listen_api: self.listen_api,
             listen_peer: self.listen_peer,
             advertise_url: self.advertise_url,
@@ -275,6 +290,27 @@ impl GatewayArgs {
             .map_err(|error| ConfigError(error.to_string()))?;
         Ok(settings)
     }
+}
+
+/// Refuses the settings of a gateway without client authentication if they show a proxy.
+fn check_unproxied(proxies: &[Network], url: Option<&str>) -> Result<(), ConfigError> {
+    let url = url.and_then(|url| url.parse::<Uri>().ok());
+    let is_local = |host: &str| {
+        let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+        host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.is_loopback())
+    };
+
+    let flag = if !proxies.is_empty() {
+        "--trusted-proxies"
+    } else if !url.as_ref().and_then(Uri::host).is_none_or(is_local) {
+        "--advertise-url"
+    } else {
+        return Ok(());
+    };
+    Err(ConfigError(format!(
+        "{flag} shows that other machines reach this gateway, and anybody could connect as any user: give \
+         --client-token-hmac-secret-file or --connect-url, or accept that with --anonymous-clients"
+    )))
 }
 
 /// Parses a path without parameters.
@@ -356,6 +392,7 @@ mod tests {
         let flags = [
             "--trusted-proxies",
             "10.0.0.0/8,192.0.2.7",
+            "--anonymous-clients",
             "--proxy-protocol",
             "--cors-origins",
             "https://a.b,*",
@@ -375,6 +412,11 @@ mod tests {
                 "--proxy-protocol needs --trusted-proxies",
             ),
             (&["--trusted-proxies", "everybody"], "neither a network"),
+            (&["--trusted-proxies", "127.0.0.1"], "--anonymous-clients"),
+            (
+                &["--advertise-url", "wss://a.example/ws"],
+                "--anonymous-clients",
+            ),
             (&["--cors-origins", "a.b"], "is no origin"),
         ] {
             let refused = settings(flags).await.err().unwrap();

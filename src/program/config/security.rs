@@ -7,8 +7,11 @@ use std::sync::Arc;
 use clap::{Args, ValueEnum};
 use switchboard_api::ApiLimits;
 use switchboard_api::{AccessPolicy, KeyPolicy};
+use switchboard_directory::KeyHash;
+use switchboard_runtime::file_changes::Reloadable;
 use switchboard_runtime::net::http::{AllowedDestination, Destinations};
 use switchboard_runtime::net::tls::{ListenerTls, PeerCredentials, PeerName, PeerTls};
+use switchboard_runtime::secret_file::SecretFile;
 use switchboard_runtime::secrets::ClusterSecrets;
 
 use super::ConfigError;
@@ -71,12 +74,17 @@ pub struct SecurityArgs {
         env = "SWITCHBOARD_OPEN_ROUTES",
         value_enum,
         value_delimiter = ',',
-        default_values_t = [OpenRoutes::Health, OpenRoutes::Metrics]
+        default_values_t = [OpenRoutes::Health]
     )]
     pub open_routes: Vec<OpenRoutes>,
 
+    /// File with a key for Prometheus. It opens /metrics and nothing else, also without a majority
+    #[arg(long, value_name = "FILE", env = "SWITCHBOARD_METRICS_KEY_FILE")]
+    pub metrics_key_file: Option<PathBuf>,
+
     /// Hosts and networks to which webhooks and deliver_url may lead, such as 10.0.0.0/8 or
-    /// *.example.com. By default, all but link-local addresses and the cluster's own listeners
+    /// *.example.com. By default, all but link-local addresses and the cluster's own listeners, and
+    /// for the webhooks of apps only public addresses
     #[arg(
         long,
         value_name = "HOST|NETWORK,…",
@@ -108,6 +116,8 @@ pub struct Security {
     pub listener: Option<Arc<ListenerTls>>,
     /// Rules for keys of services.
     pub access: AccessPolicy,
+    /// Keys that open only `/metrics`.
+    pub metrics_keys: Reloadable<Vec<KeyHash>>,
     /// Allowed destinations of URLs that callers name.
     pub destinations: Arc<Destinations>,
 }
@@ -122,6 +132,7 @@ impl Security {
     /// Adds certificates, keys and destinations to the settings of the API.
     pub(super) fn protect(&self, mut api: ApiLimits) -> ApiLimits {
         api.access = self.access;
+        api.metrics_keys = self.metrics_keys.clone();
         api.destinations = Arc::clone(&self.destinations);
         api.listener.tls.clone_from(&self.listener);
         api
@@ -183,8 +194,22 @@ impl SecurityArgs {
             peers,
             listener,
             access,
+            metrics_keys: self.metrics_keys()?,
             destinations: Arc::new(destinations),
         })
+    }
+
+    fn metrics_keys(&self) -> Result<Reloadable<Vec<KeyHash>>, ConfigError> {
+        let Some(path) = &self.metrics_key_file else {
+            return Ok(Vec::new().into());
+        };
+
+        let file = SecretFile::of_several(path);
+        let read = move || {
+            let keys = named("metrics-key-file", file.read())?;
+            Ok(keys.iter().map(|key| KeyHash::of(key)).collect())
+        };
+        Ok(Reloadable::read(vec![path.clone()], read)?)
     }
 
     fn listener(
@@ -259,7 +284,7 @@ mod tests {
         let access = load(&["--open-routes", "none"], false).unwrap().access;
         assert!(!access.open_health && !access.open_metrics);
         let access = load(&[], false).unwrap().access;
-        assert!(access.open_health && access.open_metrics);
+        assert!(access.open_health && !access.open_metrics);
     }
 
     #[test]

@@ -20,7 +20,8 @@ use super::host::{GivenAddresses, Host};
 use super::raw::is_switch;
 use super::{ConfigError, DirectoryArgs, GatewayArgs, addresses, in_any_case, node_list};
 use crate::installation::{
-    CLUSTER_SECRET, FIRST_KEY, NODE_FOLDER, TOKEN_SECRET, is_data_dir, is_restored, serve_node_dir,
+    CLUSTER_SECRET, FIRST_KEY, METRICS_KEY, NODE_FOLDER, TOKEN_SECRET, UPSTREAM_SECRET,
+    is_data_dir, is_restored, serve_node_dir,
 };
 
 /// Name of a gateway without peers. The name of the host would change with each container.
@@ -249,6 +250,8 @@ impl ServeArgs {
             match name {
                 // The operator has deleted the file, and a new key would replace the first one.
                 FIRST_KEY if has_state => {}
+                // Other keys open the metrics, too.
+                METRICS_KEY if self.has_peers() => {}
                 CLUSTER_SECRET if has_state && !self.has_peers() => {
                     return Err(refused(format!(
                         "it has a state, but no {CLUSTER_SECRET}; put that file back. Otherwise `switchboard init` \
@@ -294,6 +297,10 @@ impl ServeArgs {
             // Without a secret, the gateway would refuse an API that other machines can reach.
             gateway.insecure = true;
         }
+        if missing.contains(&UPSTREAM_SECRET) {
+            gateway.upstream.upstream_secret_file = None;
+            gateway.insecure = true;
+        }
         if missing.contains(&TOKEN_SECRET) {
             gateway.tokens.client_token_hmac_secret_file.clear();
             // Any key will do: without one, the other settings of tokens would be refused.
@@ -324,6 +331,14 @@ impl ServeArgs {
                 // The operator may have deleted this file after the first start.
                 FIRST_KEY => node.first_key_file = file.exists().then_some(file),
                 TOKEN_SECRET => gateway.tokens.client_token_hmac_secret_file.push(file),
+                UPSTREAM_SECRET => gateway.upstream.upstream_secret_file = Some(file),
+                METRICS_KEY => {
+                    node.security.metrics_key_file = file.exists().then_some(file);
+                    gateway
+                        .security
+                        .metrics_key_file
+                        .clone_from(&node.security.metrics_key_file);
+                }
                 _ => {
                     node.security.cluster_secret_file.push(file.clone());
                     gateway.security.cluster_secret_file.push(file);
@@ -440,6 +455,12 @@ fn own_secrets(roles: &Roles, dir: &Path) -> Vec<&'static str> {
     if !has_client_access {
         names.push(TOKEN_SECRET);
     }
+    if gateway.upstream.lacks_secret() {
+        names.push(UPSTREAM_SECRET);
+    }
+    if gateway.security.metrics_key_file.is_none() {
+        names.push(METRICS_KEY);
+    }
 
     names.retain(|name| !gateway.insecure || dir.join(name).exists());
     names
@@ -450,6 +471,7 @@ fn lacks_secrets(names: &[&str], dir: &Path) -> ConfigError {
     let flag_of = |name: &&str| match *name {
         CLUSTER_SECRET => "--cluster-secret-file",
         FIRST_KEY => "--first-key-file",
+        UPSTREAM_SECRET => "--upstream-secret-file",
         _ => "--client-token-hmac-secret-file",
     };
     let flags: Vec<&str> = names.iter().map(flag_of).collect();
@@ -500,7 +522,7 @@ mod tests {
                 .contains(CLUSTER_SECRET)
         );
         for name in args.missing_secrets().unwrap() {
-            keep_or_write(&dir.join(name), &new_secret()).unwrap();
+            keep_or_write(&dir.join(name), &new_secret(name)).unwrap();
         }
         let (node, gateway) = args.settings(args.placeholder_peer()).await.unwrap();
         assert_eq!(
@@ -530,27 +552,33 @@ mod tests {
         let missing = |flags| args(dir, flags).missing_secrets().map_err(|error| error.0);
         assert_eq!(
             missing("").unwrap(),
-            [CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET]
+            [CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET, METRICS_KEY]
+        );
+        assert_eq!(
+            missing("--connect-url http://a").unwrap(),
+            [CLUSTER_SECRET, FIRST_KEY, UPSTREAM_SECRET, METRICS_KEY]
         );
         for other in [
-            "--connect-url http://a",
             "--pusher-only",
             "--client-token-jwks-file f",
             "--anonymous-clients",
         ] {
             assert_eq!(
                 missing(other).unwrap(),
-                [CLUSTER_SECRET, FIRST_KEY],
+                [CLUSTER_SECRET, FIRST_KEY, METRICS_KEY],
                 "{other}"
             );
         }
         assert_eq!(
             missing("--cluster-secret-file a --first-key-file b").unwrap(),
-            [TOKEN_SECRET]
+            [TOKEN_SECRET, METRICS_KEY]
         );
         keep_or_write(&serve_node_dir(dir).join("identity"), "").unwrap();
         assert!(missing("").unwrap_err().contains("no cluster.secret"));
-        assert_eq!(missing("--cluster-secret-file a").unwrap(), [TOKEN_SECRET]);
+        assert_eq!(
+            missing("--cluster-secret-file a").unwrap(),
+            [TOKEN_SECRET, METRICS_KEY]
+        );
         assert!(
             args(&serve_node_dir(dir), "")
                 .missing_secrets()

@@ -9,6 +9,7 @@ use switchboard_gateway::tokens::{JwksLocation, JwksSource, KeyError, KeySet, Se
 use switchboard_runtime::file_changes::Reloadable;
 use switchboard_runtime::net::http::check_url;
 use switchboard_runtime::net::read_text;
+use switchboard_runtime::secret_file::SecretFile;
 
 use super::ConfigError;
 use super::origins::client_origins;
@@ -65,8 +66,8 @@ pub struct TokenArgs {
     #[arg(long, value_name = "TIME", env = "SWITCHBOARD_CLIENT_TOKEN_JWKS_REFRESH", default_value = "5m", value_parser = duration)]
     pub client_token_jwks_refresh: Duration,
 
-    /// Accept only tokens for one of these audiences (aud); * is any. By default, only tokens
-    /// without an audience are accepted
+    /// Accept only tokens for one of these audiences (aud or azp); * is any. By default, only
+    /// tokens without an audience are accepted
     #[arg(
         long,
         value_name = "NAME,…",
@@ -88,7 +89,7 @@ pub struct TokenArgs {
     #[arg(long, value_name = "CLAIM", env = "SWITCHBOARD_CLIENT_TOKEN_USER_CLAIM", default_value = Settings::default().user_claim)]
     pub client_token_user_claim: String,
 
-    /// Claim that contains the app, in a cluster with apps
+    /// Claim that contains the app
     #[arg(long, value_name = "CLAIM", env = "SWITCHBOARD_CLIENT_TOKEN_APP_CLAIM", default_value = Settings::default().app_claim)]
     pub client_token_app_claim: String,
 
@@ -97,7 +98,7 @@ pub struct TokenArgs {
     pub client_token_leeway: Duration,
 
     /// Origins of web pages that may connect, such as https://*.example.com; * matches any
-    /// characters. By default, all may
+    /// characters. By default all may, but only pages of the gateway's own origin with cookies
     #[arg(
         long,
         value_name = "ORIGIN,…",
@@ -116,7 +117,9 @@ impl TokenArgs {
         let secrets = self.client_token_hmac_secret_file.iter();
         let files = secrets.chain(&self.client_token_public_key_file).cloned();
         let args = self.clone();
-        let keys = Reloadable::read(files.collect(), move || Ok(args.keys()?))?;
+        let paths = self.client_token_hmac_secret_file.iter();
+        let secret_files: Vec<_> = paths.map(|path| SecretFile::of_several(path)).collect();
+        let keys = Reloadable::read(files.collect(), move || Ok(args.keys(&secret_files)?))?;
 
         let jwks = self.jwks().await?;
         if keys.current().is_empty() && jwks.is_none() {
@@ -148,18 +151,18 @@ impl TokenArgs {
     }
 
     /// Reads the secrets and the public keys.
-    fn keys(&self) -> Result<KeySet, ConfigError> {
+    fn keys(&self, secret_files: &[SecretFile]) -> Result<KeySet, ConfigError> {
         let mut keys = KeySet::default();
-        for path in &self.client_token_hmac_secret_file {
-            let secret = Secret::read(path)
-                .map_err(|error| unread("client-token-hmac-secret-file", &error))?;
-            let named = |error: KeyError| refused("client-token-hmac-secret-file", path, &error);
-            keys.add(KeySet::shared(&secret).map_err(named)?);
+        for file in secret_files {
+            keys.add(KeySet::of_file(file).map_err(|error| match error {
+                KeyError::File(_) => unread("client-token-hmac-secret-file", &error),
+                _ => refused("client-token-hmac-secret-file", file.path(), &error),
+            })?);
         }
         if let Some(secret) = &self.client_token_hmac_secret_key {
             let named =
                 |error: KeyError| ConfigError(format!("--client-token-hmac-secret-key: {error}"));
-            keys.add(KeySet::shared(secret).map_err(named)?);
+            keys.add(KeySet::shared(secret.reveal()).map_err(named)?);
         }
         for path in &self.client_token_public_key_file {
             let pem =
@@ -311,8 +314,8 @@ mod tests {
         let settings = given.settings().await.unwrap().unwrap();
         assert_eq!(
             settings.keys.current().len(),
-            3,
-            "that of the file also with the end of its line"
+            6,
+            "each also with the ends of a line"
         );
         let defaults = Settings {
             keys: settings.keys.clone(),
@@ -391,51 +394,34 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_secret_is_taken_as_it_stands_and_as_it_is_meant() {
+    async fn a_secret_signs_with_and_without_the_end_of_its_line() {
+        let exp = switchboard_runtime::clock::wall_ms() / 1000 + 60;
+        let claims = Map::from_iter([("sub".into(), "a".into()), ("exp".into(), exp.into())]);
         let signed = |secret: &str| {
             Minter::secret(secret.as_bytes(), None)
                 .unwrap()
-                .mint(&Map::from_iter([("sub".into(), "a".into())]))
+                .mint(&claims)
         };
-        for given in [
-            format!("{SECRET}\n"),
-            format!("\"{SECRET}\""),
-            format!(" {SECRET} \r\n"),
-            SECRET.to_owned(),
+
+        let text = format!("\u{feff}# ours\r\n {SECRET} \r\n");
+        let in_file = file(&text);
+        for flags in [
+            ["--client-token-hmac-secret-key", &format!("{SECRET}\n")],
+            [
+                "--client-token-hmac-secret-file",
+                in_file.path().to_str().unwrap(),
+            ],
         ] {
-            let in_file = file(&given);
-            let flags = [
-                ["--client-token-hmac-secret-key", given.as_str()],
-                [
-                    "--client-token-hmac-secret-file",
-                    in_file.path().to_str().unwrap(),
-                ],
-            ];
-            for flags in flags {
-                let verifier = Verifier::new(
-                    args(&flags).settings().await.unwrap().unwrap(),
-                    &"test".into(),
-                );
-                for secret in [SECRET, &given] {
-                    assert!(
-                        verifier.verify(&signed(secret)).await.is_ok(),
-                        "{flags:?} {secret:?}"
-                    );
-                }
+            let settings = args(&flags).settings().await.unwrap().unwrap();
+            let verifier = Verifier::new(settings, &"test".into());
+            for end in ["", "\n", "\r\n"] {
+                verifier
+                    .verify(&signed(&format!("{SECRET}{end}")))
+                    .await
+                    .unwrap();
             }
+            verifier.verify(&signed(&text)).await.unwrap_err();
         }
-        let marked = file(&format!("\u{feff}{SECRET}\r\n"));
-        let settings = args(&[
-            "--client-token-hmac-secret-file",
-            marked.path().to_str().unwrap(),
-        ])
-        .settings()
-        .await;
-        let verifier = Verifier::new(settings.unwrap().unwrap(), &"test".into());
-        assert!(
-            verifier.verify(&signed(SECRET)).await.is_ok(),
-            "a byte-order mark is no part of it"
-        );
     }
 
     #[tokio::test]

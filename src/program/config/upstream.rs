@@ -1,16 +1,16 @@
 //! Flags for services that gateways call, for gateways and the development cluster.
 
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::http::HeaderName;
 use clap::Args;
 use switchboard_api::signature::Signer;
-use switchboard_gateway::tokens::Secret;
 use switchboard_gateway::{UpstreamEvent, UpstreamSettings};
 use switchboard_runtime::file_changes::Reloadable;
 use switchboard_runtime::net::http::check_url;
+use switchboard_runtime::secret_file::SecretFile;
 
 use super::ConfigError;
 use super::units::{duration, time_text};
@@ -48,7 +48,7 @@ pub struct UpstreamArgs {
     pub connect_query: Vec<String>,
 
     /// File with the secret that signs requests to both services, so that they can recognise
-    /// gateways
+    /// gateways. A secured gateway needs it with either URL
     #[arg(long, value_name = "FILE", env = "SWITCHBOARD_UPSTREAM_SECRET_FILE")]
     pub upstream_secret_file: Option<PathBuf>,
 
@@ -68,6 +68,11 @@ pub struct UpstreamArgs {
 }
 
 impl UpstreamArgs {
+    /// Whether a gateway would call a service without a secret that the service can know.
+    pub(super) fn lacks_secret(&self) -> bool {
+        let has_service = self.upstream_url.is_some() || self.connect_url.is_some();
+        has_service && self.upstream_secret_file.is_none()
+    }
     /// Checks the settings. `has_tokens` says whether clients are authenticated by tokens.
     ///
     /// # Errors
@@ -89,14 +94,6 @@ impl UpstreamArgs {
                  tokens do; leave one out",
             );
         }
-        if self.upstream_url.is_none()
-            && self.connect_url.is_none()
-            && self.upstream_secret_file.is_some()
-        {
-            return refuse(
-                "--upstream-secret-file signs what is posted to --upstream-url and --connect-url: give one",
-            );
-        }
         if !TIMEOUTS.contains(&self.upstream_timeout) {
             let shortest = TIMEOUTS.start();
             let longest = TIMEOUTS.end();
@@ -116,8 +113,13 @@ impl UpstreamArgs {
             );
         }
 
-        let read = |path: PathBuf| Reloadable::read(vec![path.clone()], move || Ok(signer(&path)?));
-        let signer = self.upstream_secret_file.clone().map(read).transpose()?;
+        let signer = match &self.upstream_secret_file {
+            Some(path) => {
+                let file = SecretFile::of_one(path);
+                Reloadable::read(vec![path.clone()], move || Ok(signer(&file)?))?
+            }
+            None => UpstreamSettings::default().signer,
+        };
         Ok(UpstreamSettings {
             url: self.upstream_url.clone(),
             connect_url: self.connect_url.clone(),
@@ -146,22 +148,17 @@ fn header_name(name: &str) -> Result<HeaderName, ConfigError> {
     })
 }
 
-fn signer(path: &Path) -> Result<Signer, ConfigError> {
-    let refused = |why: &str| {
-        ConfigError(format!(
-            "--upstream-secret-file {} can't be used: {why}",
-            path.display()
-        ))
-    };
-
-    let secret = Secret::read(path)
+fn signer(file: &SecretFile) -> Result<Signer, ConfigError> {
+    let secrets = file
+        .read()
         .map_err(|error| ConfigError(format!("--upstream-secret-file: {error}")))?;
-    let secret = std::str::from_utf8(secret.as_bytes()).map_err(|_| refused("it is no text"))?;
-    if secret.is_empty() {
-        return Err(refused("it is empty"));
-    }
 
-    Signer::new(secret).map_err(|error| refused(&error.to_string()))
+    Signer::new(&secrets[0]).map_err(|why| {
+        let path = file.path().display();
+        ConfigError(format!(
+            "--upstream-secret-file {path} can't be used: {why}"
+        ))
+    })
 }
 
 #[cfg(test)]
@@ -202,7 +199,7 @@ mod tests {
             path,
         ])
         .unwrap();
-        let signed = given.signer.unwrap().current().sign("a", 1, b"x");
+        let signed = given.signer.current().sign("a", 1, b"x");
         let expected = Signer::new("hush").unwrap();
         assert_eq!(
             signed,
@@ -216,7 +213,6 @@ mod tests {
                 &["--upstream-url", "a.example"][..],
                 "must begin with http:// or https://",
             ),
-            (&["--upstream-secret-file", path], "give one"),
             (
                 &["--connect-url", "a.example"],
                 "--connect-url: a.example can't be used",

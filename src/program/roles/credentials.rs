@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_api::{gauge_sets, telemetry};
+use switchboard_directory::KeyHash;
 use switchboard_gateway::Settings;
 use switchboard_gateway::tokens::KeySet;
 use switchboard_runtime::clock;
@@ -36,6 +37,7 @@ pub(super) struct Credentials {
     pub(super) listener: Option<Arc<ListenerTls>>,
     pub(super) token_keys: Option<Reloadable<KeySet>>,
     pub(super) upstream: Option<Reloadable<Signer>>,
+    pub(super) metrics_keys: Option<Reloadable<Vec<KeyHash>>>,
 }
 
 /// Authority or intermediate certificate, with the setting that names its file.
@@ -86,14 +88,16 @@ impl Credentials {
             peers: settings.tls.clone(),
             listener: settings.api.listener.tls.clone(),
             token_keys: settings.tokens.as_ref().map(|tokens| tokens.keys.clone()),
-            upstream: settings.upstream.signer.clone(),
+            upstream: Some(settings.upstream.signer.clone()).filter(Reloadable::has_files),
+            metrics_keys: Some(settings.api.metrics_keys.clone()).filter(Reloadable::has_files),
         }
     }
 
     /// Reads all files again from time to time, and after each signal.
     pub(super) async fn keep_current(self, mut reloads: Reloads) {
         let has_tls = self.peers.is_some() || self.listener.is_some();
-        let has_keys = self.token_keys.is_some() || self.upstream.is_some();
+        let has_keys =
+            self.token_keys.is_some() || self.upstream.is_some() || self.metrics_keys.is_some();
         if self.secrets.is_none() && !has_tls && !has_keys {
             return;
         }
@@ -167,6 +171,15 @@ impl Credentials {
         if let Some(signer) = &self.upstream {
             let what = "secrets for the upstream";
             failures.record(&self.process, "upstream", what, signer.reload());
+        }
+
+        if let Some(keys) = &self.metrics_keys {
+            failures.record(
+                &self.process,
+                "metrics_key",
+                "keys for metrics",
+                keys.reload(),
+            );
         }
 
         telemetry::credentials_read(&self.process, &failures.labels);

@@ -10,10 +10,11 @@ use switchboard_api::{AccessPolicy, KeyPolicy};
 use switchboard_directory::{ApiKey, KeyHash, Role};
 use switchboard_gateway::tokens::{KeySet, Minter, Settings as TokenSettings};
 use switchboard_runtime::clock;
-use switchboard_runtime::net::read_text;
+
 use switchboard_runtime::net::tls::{
     Authority, CertificateOrder, Lifetime, ListenerTls, PeerCredentials, PeerName, PeerTls,
 };
+use switchboard_runtime::secret_file::read_secret;
 use switchboard_runtime::secrets::{ClusterSecrets, random_text};
 
 use super::failed;
@@ -65,15 +66,11 @@ impl DevCredentials {
         let server = dir.join("server.pem");
         let listener = ListenerTls::load(vec![(server.clone(), server)], false).map_err(failed)?;
 
-        let key = read_text(&dir.join("key")).map_err(failed)?;
-        let first_key = ApiKey::unlimited(
-            "first",
-            KeyHash::of(key.trim()),
-            Role::Admin,
-            clock::wall_ms(),
-        );
-        let token_secret = read_text(&dir.join("token.secret")).map_err(failed)?;
-        let app_secret = read_text(&dir.join("app.secret")).map_err(failed)?;
+        let key = read_secret(&dir.join("key")).map_err(failed)?;
+        let first_key =
+            ApiKey::unlimited("first", KeyHash::of(&key), Role::Admin, clock::wall_ms());
+        let token_secret = read_secret(&dir.join("token.secret")).map_err(failed)?;
+        let app_secret = read_secret(&dir.join("app.secret")).map_err(failed)?;
 
         Ok(Self {
             dir,
@@ -99,7 +96,7 @@ impl DevCredentials {
 
     /// Secret of the app.
     pub(super) fn app_secret(&self) -> &str {
-        self.app_secret.trim()
+        &self.app_secret
     }
 
     /// First key for services.
@@ -112,6 +109,7 @@ impl DevCredentials {
         let mut api = ApiLimits {
             access: AccessPolicy {
                 keys: KeyPolicy::Required,
+                open_metrics: true,
                 ..AccessPolicy::default()
             },
             ..api
@@ -122,7 +120,7 @@ impl DevCredentials {
 
     /// Settings for tokens of clients.
     pub(super) fn tokens(&self) -> Result<TokenSettings, CommandError> {
-        let keys = KeySet::secret(self.token_secret.as_bytes()).map_err(failed)?;
+        let keys = KeySet::shared(&self.token_secret).map_err(failed)?;
         Ok(TokenSettings {
             keys: keys.into(),
             ..TokenSettings::default()

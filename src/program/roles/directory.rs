@@ -47,6 +47,7 @@ pub(super) async fn serve(
         secrets: settings.secrets.clone(),
         peers: settings.tls.clone(),
         listener: settings.api.listener.tls.clone(),
+        metrics_keys: Some(settings.api.metrics_keys.clone()),
         ..Credentials::default()
     };
     tasks.spawn(upkeep.keep_current(shutdown.reloads()));

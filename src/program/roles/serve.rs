@@ -133,7 +133,7 @@ async fn prepare_host(args: &ServeArgs) -> Result<Prepared, CommandError> {
 fn create_secrets(args: &ServeArgs) -> Result<(), CommandError> {
     for name in args.missing_secrets()? {
         let file = args.data_dir().join(name);
-        keep_or_write(&file, &new_secret()).map_err(|error| {
+        keep_or_write(&file, &new_secret(name)).map_err(|error| {
             failed(format!(
                 "--data-dir: {} can't be written: {error}",
                 file.display()
@@ -141,7 +141,10 @@ fn create_secrets(args: &ServeArgs) -> Result<(), CommandError> {
         })?;
         tracing::info!(file = %file.display(), "a secret was created");
     }
-    Ok(())
+
+    let dir = args.data_dir();
+    switchboard_node::make_private(&dir)
+        .map_err(|error| failed(format!("--data-dir {}: {error}", dir.display())))
 }
 
 /// Starts the node, unless it has no peers although its cluster has grown.

@@ -14,7 +14,11 @@ use switchboard_runtime::net::http::with_headers;
 pub struct AppBody {
     /// Unique id, which never changes. Default: random digits.
     pub id: Option<AppId>,
-    /// Unique public key. Default: random.
+    /// Whether the app speaks the Pusher protocol. Default: only if the request has a `key` or
+    /// turns on a feature of that protocol.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pusher: Option<bool>,
+    /// Unique public key for the Pusher protocol. Default: random.
     pub key: Option<String>,
     /// Secret of a new app. Default: random.
     pub secret: Option<String>,
@@ -141,8 +145,9 @@ pub struct RotateBody {
 pub struct AppDetails {
     /// Id, by which services name the app.
     pub id: String,
-    /// Public key, by which clients name the app.
-    pub key: String,
+    /// Public key, by which clients of the Pusher protocol name the app, if it speaks that one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
     /// Secret. Only the answers to a creation and to a rotation contain it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,

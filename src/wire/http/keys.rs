@@ -19,9 +19,10 @@ pub struct KeyBody {
     pub ttl: Option<String>,
     /// Maximum requests per second and process; 0: no limit.
     pub rate_per_second: u32,
-    /// Patterns of the users that the key may reach; empty: all.
+    /// Patterns of the users that the key may reach. A key without any patterns reaches all users
+    /// and topics, and any other key only what it names.
     pub users: Vec<String>,
-    /// Patterns of the topics that the key may reach; empty: all.
+    /// Patterns of the topics that the key may reach.
     pub topics: Vec<String>,
 }
 
@@ -33,9 +34,9 @@ pub struct KeyDetails {
     pub name: String,
     /// Roles of the key.
     pub roles: Vec<String>,
-    /// Patterns of users; empty: all.
+    /// Patterns of users: `*` for all, and an empty list for none.
     pub users: Vec<String>,
-    /// Patterns of topics; empty: all.
+    /// Patterns of topics, in the same form.
     pub topics: Vec<String>,
     /// Maximum requests per second and process; 0: no limit.
     pub rate_per_second: u32,

@@ -70,7 +70,7 @@ async fn the_topics_of_a_user_come_from_all_gateways_and_stay_within_the_key() {
     let _two = cluster.connect("gw-2", "chat-1&topics=room:7").await;
     let _other = cluster.connect("gw-2", "bob&topics=room:7,room:8").await;
     let _chat = custom::gateway(&cluster, "chat", 1, None, LONG_LEASE).await;
-    let key = json!({ "name": "rooms", "roles": ["read"], "topics": ["room:*"] });
+    let key = json!({ "name": "rooms", "roles": ["read"], "users": ["*"], "topics": ["room:*"] });
     let api = cluster.node(1).api();
     let limited = cluster.http.with_key(
         cluster.http.post(&api, "/v1/keys", key).await.body["key"]

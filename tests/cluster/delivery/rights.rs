@@ -214,8 +214,8 @@ async fn a_token_withholds_presence_at_the_start_after_a_refresh_and_in_a_resume
         let words = ["--user", "guest", "--subscribe", "news", "--claims", claims];
         mint(&cluster, &words).await
     };
-    let withholding = token(r#"{"presence":false}"#).await;
-    let usual = token(r#"{"presence":"away"}"#).await;
+    let withholding = token(r#"{"presence":0}"#).await;
+    let usual = token(r#"{"presence":"ne*"}"#).await;
     let look = json!({ "type": "subscribe", "topics": ["news"], "presence": true });
     let status = json!({ "type": "status", "data": "buy now" });
     let viewer = async || {

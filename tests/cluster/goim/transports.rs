@@ -276,6 +276,7 @@ fn ip_of(address: &str) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_proxy_names_the_client_and_each_address_has_its_limit() {
     let flags = [
+        "--anonymous-clients",
         "--trusted-proxies",
         "127.0.0.0/8",
         "--proxy-protocol",

@@ -117,17 +117,19 @@ impl Http {
 
     /// Reads an answer that is not JSON.
     pub async fn text(&self, api: &str, path: &str) -> String {
-        let answer = self
-            .client
-            .get(&format!("{api}{path}"), limit())
-            .await
-            .unwrap();
-        String::from_utf8(answer.body.to_vec()).unwrap()
+        let authorization = self.authorization();
+        let headers: Vec<_> = authorization
+            .iter()
+            .map(|value| ("authorization", value.as_str()))
+            .collect();
+        let url = format!("{api}{path}");
+        let answer = self.client.stream(&url, &headers, limit(), limit()).await;
+        String::from_utf8(answer.unwrap().rest().await.unwrap().to_vec()).unwrap()
     }
 
     /// Value of a metric in one process, summed over its labels.
     pub async fn metric(&self, api: &str, name: &str) -> f64 {
-        self.client.metric(api, name, limit()).await.unwrap()
+        switchboard_test_kit::http::sum_of_samples(&self.text(api, "/metrics").await, name)
     }
 
     /// Waits until a process is ready.

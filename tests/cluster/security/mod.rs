@@ -2,6 +2,8 @@
 //! see.
 
 mod certificates;
+mod data;
+mod defaults;
 mod https_proxy;
 mod keys;
 mod migration;
@@ -18,7 +20,10 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use serde_json::json;
+use hmac::{Hmac, Mac};
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use sha2::Sha256;
 
 use crate::harness::{Cluster, Http, eventually};
 
@@ -27,6 +32,27 @@ pub fn random_text() -> String {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).unwrap();
     URL_SAFE_NO_PAD.encode(bytes)
+}
+
+/// Token with these claims. Unless they say otherwise, it is issued now and lasts for an hour.
+pub fn sign(secret: &str, claims: Value) -> String {
+    let Value::Object(mut claims) = claims else {
+        panic!("claims are an object");
+    };
+
+    let now = Timestamp::now();
+    claims
+        .entry("iat")
+        .or_insert(json!(now.as_duration().as_secs_f64()));
+    claims.entry("exp").or_insert(json!(now.as_second() + 3600));
+
+    let parts = [json!({ "alg": "HS256" }), Value::Object(claims)];
+    let signed = parts
+        .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
+        .join(".");
+    let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).unwrap();
+    let signature = mac.chain_update(&signed).finalize().into_bytes();
+    format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
 }
 
 /// Replaces the text of a file at once, so that no process reads half of it.
@@ -48,6 +74,11 @@ impl Cluster {
             &random_text(),
         );
         cluster.set_file("SWITCHBOARD_FIRST_KEY_FILE", "first-key", &key);
+        cluster.set_file(
+            "SWITCHBOARD_UPSTREAM_SECRET_FILE",
+            "upstream-secret",
+            "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw",
+        );
         cluster.http = cluster.http.with_key(&key);
         cluster
     }

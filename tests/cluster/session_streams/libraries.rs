@@ -19,7 +19,7 @@ const SHORT_CASES: &str = "welcome join newest-wins empty-cluster";
 
 /// Cases that a released registry passes, without those that only wait for leases and timeouts.
 const RELEASED_CASES: &str = "workers welcome session payloads filters repeats order join leave queries subscribe \
-    topic-lists published churn newest-wins oldest-wins kick ban drain calls call-ends server-calls limits apps \
+    topic-lists churn newest-wins oldest-wins kick ban drain calls call-ends server-calls limits apps \
     empty-cluster rolling-restart killed-carrier lost-majority shutdown";
 
 /// Cases in which two servers push to each other, call each other, or contend for a user.

@@ -12,7 +12,13 @@ use crate::harness::{Cluster, Events, Http, eventually, patience};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn curl_gets_payloads_with_line_breaks_behind_a_proxy_header() {
-    let cluster = start(&["--trusted-proxies", "127.0.0.0/8", "--proxy-protocol"]).await;
+    let cluster = start(&[
+        "--anonymous-clients",
+        "--trusted-proxies",
+        "127.0.0.0/8",
+        "--proxy-protocol",
+    ])
+    .await;
     let gateway = cluster.gateway("gw-1");
     let url = format!("http://{}/sse?user=alice", gateway.address("clients"));
     let Some(mut events) = Events::curl(&["--haproxy-protocol", &url]).await else {

@@ -321,7 +321,7 @@ fn cause(mut error: &dyn std::error::Error) -> String {
 }
 
 /// Sum of the samples of a metric in the text format of Prometheus.
-fn sum_of_samples(text: &str, name: &str) -> f64 {
+pub fn sum_of_samples(text: &str, name: &str) -> f64 {
     let sample = |line: &str| {
         let rest = line
             .strip_prefix(name)

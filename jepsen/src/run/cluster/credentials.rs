@@ -124,6 +124,7 @@ impl Credentials {
             ("--cluster-secret-file", secret),
             ("--tls-cert-file", chain),
             ("--tls-key-file", key),
+            ("--open-routes", "health,metrics".into()),
         ];
         if peer.starts_with("node/") {
             flags.push(("--first-key-file", self.path(FIRST_KEY)));

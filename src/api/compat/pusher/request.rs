@@ -84,6 +84,12 @@ impl Parameters {
 
     /// Checks the key, the time and the signature.
     fn check(&self, app: &App, method: &str, path: &str, now_s: u64) -> Result<(), String> {
+        if app.pusher_key().is_none() {
+            return Err(format!(
+                "The app does not speak Pusher; run `switchboard apps update {} --pusher`",
+                app.id
+            ));
+        }
         if self.get("auth_key") != &*app.key {
             return Err(String::from(
                 "auth_key is missing, or is not the key of this app",

@@ -49,9 +49,8 @@ pub(super) fn created(body: &AppBody, now_ms: u64) -> Result<App, Error> {
         return Err(invalid_name("id", &id, APP_ID_BYTES_MAX));
     }
 
-    let random_key = hex::encode(&random::secret()[..10]);
     let secret = secret_or_random(body.secret.as_deref())?;
-    with_fields(App::new(&id, &random_key, secret.reveal(), now_ms), body)
+    with_fields(App::new(&id, "", secret.reveal(), now_ms), body)
 }
 
 /// Existing app with the fields of a request.
@@ -98,11 +97,7 @@ pub(super) fn rotated(app: App, body: &RotateBody, now_ms: u64) -> Result<App, E
 }
 
 fn with_fields(mut app: App, body: &AppBody) -> Result<App, Error> {
-    match body.key.as_deref() {
-        Some(key) if !is_app_key(key) => return Err(invalid_name("key", key, NAME_BYTES_MAX)),
-        Some(key) => app.key = key.into(),
-        None => {}
-    }
+    app.key = pusher_key(&app, body)?.into();
 
     if let Some(webhooks) = &body.webhooks {
         if webhooks.len() > APP_WEBHOOKS_MAX {
@@ -120,6 +115,26 @@ fn with_fields(mut app: App, body: &AppBody) -> Result<App, Error> {
 
     app.settings = settings(app.settings, body)?;
     Ok(app)
+}
+
+/// Stored key of an app after a request.
+fn pusher_key(app: &App, body: &AppBody) -> Result<String, Error> {
+    let has_webhooks = body.webhooks.as_ref().is_some_and(|all| !all.is_empty());
+    let wants_features =
+        has_webhooks || [body.client_events, body.subscription_count].contains(&Some(true));
+
+    match (body.pusher, &body.key) {
+        (Some(false), Some(_)) => Err(Error::bad_request(
+            "key: only an app with `pusher` has one; leave one of them out",
+        )),
+        (Some(false), None) => Ok(String::new()),
+        (_, Some(key)) if !is_app_key(key) => Err(invalid_name("key", key, NAME_BYTES_MAX)),
+        (_, Some(key)) => Ok(key.clone()),
+        (asked, None) if app.pusher_key().is_none() && (asked.is_some() || wants_features) => {
+            Ok(hex::encode(&random::secret()[..10]))
+        }
+        (_, None) => Ok(app.key.to_string()),
+    }
 }
 
 fn invalid_name(field: &str, text: &str, bytes_max: usize) -> Error {
@@ -237,7 +252,7 @@ pub(super) fn details(app: &App) -> AppDetails {
 
     AppDetails {
         id: app.id.to_string(),
-        key: app.key.to_string(),
+        key: app.pusher_key().map(str::to_owned),
         secret: None,
         previous_secret_expires: previous_end
             .filter(|end| *end > clock::wall_ms())

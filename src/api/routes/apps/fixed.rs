@@ -29,21 +29,29 @@ pub fn fixed_app(mut entry: Map<String, Value>, read_ms: u64) -> Result<App, Str
         Some(_) => return Err(format!("{PREVIOUS_SECRET}: not a text")),
     };
 
-    let missing = ["id", "key", "secret"]
+    let missing = ["id", "secret"]
         .into_iter()
         .find(|field| entry.get(*field).is_none_or(Value::is_null));
     let body: AppBody =
         strict::parse(&Value::Object(entry).to_string()).map_err(|why| without_position(&why))?;
     if let Some(field) = missing {
         return Err(format!(
-            "{field}: missing; a fixed app needs an id, a key and a secret"
+            "{field}: missing; a fixed app needs an id and a secret"
+        ));
+    }
+
+    // A random key would differ between the nodes.
+    let app = fields::created(&body, read_ms).map_err(message)?;
+    if body.key.is_none() && app.pusher_key().is_some() {
+        return Err(String::from(
+            "key: missing; a fixed app that speaks the Pusher protocol needs one",
         ));
     }
 
     Ok(App {
         previous_secret,
         is_fixed: true,
-        ..fields::created(&body, read_ms).map_err(message)?
+        ..app
     })
 }
 

@@ -100,7 +100,8 @@ impl OwnedName {
                 Event::Push(push) => return Some(Message::of_push(push, &self.registration)),
                 Event::Call(call) => return Some(Message::of_call(call, &self.registration)),
                 // These events are for a client. The sender of a missed message gets the failure.
-                Event::Missed
+                Event::Published(_)
+                | Event::Missed
                 | Event::CallEnded(_)
                 | Event::Subscribed(_)
                 | Event::Unsubscribed(_) => {}

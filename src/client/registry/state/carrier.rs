@@ -23,13 +23,16 @@ use crate::registry::failure::AttemptFailure;
 use crate::registry::message::FrameExtras;
 
 /// Close codes of a carrier with which the session is over.
-const SESSION_OVER: [u16; 2] = [4401, 4410];
+const SESSION_OVER: [u16; 2] = [KEY_ENDED, 4410];
+
+/// Close code of a stream whose key was revoked or has expired.
+const KEY_ENDED: u16 = 4401;
 
 /// Close codes that another carrier does not mend.
 const LOGGED_CLOSE_CODES: [u16; 3] = [1008, 1009, 4401];
 
-/// Codes with which a gateway refuses the key of a process.
-const KEY_REFUSALS: [&str; 2] = ["unauthorized", "forbidden"];
+/// Codes with which a gateway refuses the key or the app of a process.
+const KEY_REFUSALS: [&str; 3] = ["unauthorized", "forbidden", "not_found"];
 
 /// Description of the process in each `attach`.
 #[derive(Debug)]
@@ -155,6 +158,7 @@ impl State {
         self.health.lose();
         // Sockets wait for a better key, but the caller of a claim can act on the error.
         if KEY_REFUSALS.contains(&kind) {
+            self.session.refuse_key();
             self.session.refuse_claims(&Failure {
                 code: kind.to_owned(),
                 message: why,
@@ -242,6 +246,9 @@ impl State {
         self.health.cause = Some(why);
         if SESSION_OVER.contains(code) {
             self.lapse();
+        }
+        if *code == KEY_ENDED {
+            self.session.refuse_key();
         }
         self.session.expect_results(self.now);
     }
@@ -401,6 +408,7 @@ impl State {
             .current
             .filter(|_| self.link.current().is_some_and(|s| s.is_silent));
         self.link.current = Some(stream);
+        self.session.accept_key(self.now);
         self.attachments.is_sync_failing = false;
         self.attachments.reconnects += u64::from(self.session.id.is_some());
 

@@ -18,6 +18,29 @@ impl Handle {
             )
     }
 
+    /// Whether the client may see the other subscribers of the topic with this stored name.
+    pub(crate) fn may_see(&self, topic: &str) -> bool {
+        self.permissions.may_see(scope::bare(topic)) || self.outbox().decisions.is_visible(topic)
+    }
+
+    /// Whether the client may show a status: it takes part in the presence of some topic.
+    pub(crate) fn may_set_status(&self) -> bool {
+        self.permissions.has_presence() || self.outbox().decisions.visible().next().is_some()
+    }
+
+    /// Topics for which a further token or the authorization service has allowed presence.
+    pub(crate) fn authorized_presence(&self) -> Vec<Arc<str>> {
+        self.outbox().decisions.visible().cloned().collect()
+    }
+
+    /// Allows presence in topics that have a decision, for as long as that lasts.
+    pub(crate) fn authorize_presence(&self, topics: &[Arc<str>]) {
+        let mut outbox = self.outbox();
+        for topic in topics {
+            outbox.decisions.make_visible(topic);
+        }
+    }
+
     pub(crate) fn decision(&self, topic: &str) -> Option<TopicDecision> {
         self.outbox().decisions.of(topic)
     }

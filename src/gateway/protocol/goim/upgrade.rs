@@ -61,13 +61,18 @@ fn admit(
     let headers = request.headers();
     let key = handshake_key(headers)?;
     driver.admission.check_origin(headers)?;
+    if !driver.peers.settings.asks_who_clients_are() {
+        driver.admission.check_anonymous(headers)?;
+    }
 
     let (address, remote) = client_address(request);
     let permit = driver.admission.take_permit(headers, address)?;
 
     let trace = driver.trace_of(headers);
-    let upstream = &driver.peers.settings.upstream;
-    let attributes = RequestAttributes::of(request, upstream, remote.clone(), trace.clone());
+
+    let attributes = driver
+        .admission
+        .attributes_of(request, remote.clone(), trace.clone());
     let deadline = Deadline::after(driver.limits().connect_timeout);
     let arrival = Arrival {
         permit,

@@ -156,6 +156,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
 
         let mut topics = subscribe::initial_topics(&handle, connect.id, connect.topics.clone());
         if let Some(earlier) = &self.resumed {
+            handle.authorize_presence(&earlier.authorized_presence);
             handle.await_resumption();
             topics = subscribe::restore_topics(&handle, topics, earlier);
         }
@@ -448,9 +449,8 @@ async fn resume_here(
     peers.table.subscriptions().bump_versions(to.serial);
     let lacks_pushes = service_topics::catch_up(peers, handle, &known, state.decisions).await;
 
-    if !seen.is_empty() && !handle.permissions.may_use_presence() {
-        seen.clear();
-        handle.reply(Reply::Refusal(None, presence_data::withheld()));
+    for topic in seen.extract_if(.., |topic| !handle.may_see(topic)) {
+        handle.reply(Reply::Refusal(None, presence_data::forbidden(&topic)));
     }
     for topic in &seen {
         match peers.presence.place_of(topic) {

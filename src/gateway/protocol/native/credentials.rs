@@ -3,7 +3,7 @@
 
 use axum::http::{HeaderMap, header};
 use serde_json::value::RawValue;
-use switchboard_directory::limits::is_app_id;
+use switchboard_directory::limits::DEFAULT_APP;
 use switchboard_directory::{ConnectionId, scope};
 use switchboard_push::view::View;
 use switchboard_wire::client::{RawValueEq, ServerFrame};
@@ -11,7 +11,7 @@ use switchboard_wire::close::CloseCode;
 
 use super::json_frames::{self, ConnectRequest};
 use super::requests::RefreshRequest;
-use super::{Native, presence_data};
+use super::{Native, follow, presence_data, subscribe};
 use crate::admission::authenticator::{Authenticator, is_revoked};
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::Handle;
@@ -66,11 +66,12 @@ pub(super) async fn authenticate(
 
     let token = connect.token.take();
     let claimed_app = connect.claimed_app.take();
-    let grant = match (&authenticator.auth_service, &authenticator.tokens, &token) {
-        (Some(service), ..) => {
+    let grant = match (&authenticator.auth_service, &token) {
+        (Some(service), _) => {
+            authenticator.find_app(claimed_app.as_deref()).await?;
             let claimed = ClientClaims {
                 token: token.as_deref(),
-                app: claimed_app.as_deref().filter(|id| is_app_id(id)),
+                app: claimed_app.as_deref().filter(|id| *id != DEFAULT_APP),
                 user: connect.user.as_deref(),
                 device: connect.device.as_deref(),
                 topics: &connect.topics,
@@ -85,9 +86,14 @@ pub(super) async fn authenticate(
             connect.app = authenticator.find_app(grant.app.as_deref()).await?;
             grant
         }
-        (None, Some(tokens), Some(token)) => {
-            let grant = tokens.verify(token).await?;
+        (None, Some(token)) => {
+            let grant = for_connection(authenticator.verify(token).await?)?;
             connect.app = authenticator.find_app(grant.app.as_deref()).await?;
+            if claimed_app.is_some_and(|id| id != grant.app.as_deref().unwrap_or(DEFAULT_APP)) {
+                let why =
+                    "the client names another app than its token; leave the parameter `app` out";
+                return Err(AdmissionError::of_app(why.to_owned()));
+            }
 
             let stored_user = connect.stored(&grant.user);
             if is_revoked(&authenticator.replica, &stored_user, grant.issued_ms) {
@@ -99,9 +105,8 @@ pub(super) async fn authenticate(
             }
             grant
         }
-        (None, Some(_), None) => return Err(TokenError::Missing.into()),
-        (None, None, Some(_)) => return Err(TokenError::NotConfigured.into()),
-        (None, None, None) => {
+        (None, None) if authenticator.needs_tokens => return Err(TokenError::Missing.into()),
+        (None, None) => {
             if let Some(id) = claimed_app {
                 connect.app = authenticator.find_open_app(&id).await?;
             }
@@ -116,12 +121,20 @@ pub(super) async fn authenticate(
         .as_deref()
         .map(str::to_owned)
         .or(connect.device);
-    connect.meta = grant.meta.as_deref().map(str::to_owned).or(connect.meta);
+    connect.meta = grant.meta.as_deref().map(str::to_owned);
     connect
         .topics
         .extend(grant.rights.topics.iter().map(ToString::to_string));
     connect.grant = Some(Box::new(grant));
     Ok(connect)
+}
+
+/// Refuses a token for one topic.
+fn for_connection(grant: Grant) -> Result<Grant, AdmissionError> {
+    if grant.is_for_topic {
+        return Err(TokenError::ForTopic.into());
+    }
+    Ok(grant)
 }
 
 /// Close reason for a client that was rejected after its upgrade.
@@ -143,8 +156,8 @@ async fn check(
     token: Option<&str>,
     topics: &[String],
 ) -> Result<Grant, AdmissionError> {
-    let grant = match (&authenticator.auth_service, &authenticator.tokens, token) {
-        (Some(service), ..) => {
+    let grant = match (&authenticator.auth_service, token) {
+        (Some(service), _) => {
             let id = |grant: ConnectionGrant| {
                 ConnectionId {
                     epoch: grant.epoch,
@@ -167,9 +180,8 @@ async fn check(
                 .ask(&claimed, &RequestAttributes::of_connected(handle))
                 .await?
         }
-        (None, Some(tokens), Some(token)) => tokens.verify(token).await?,
-        (None, Some(_), None) => return Err(TokenError::Missing.into()),
-        (None, None, _) => return Err(TokenError::NotConfigured.into()),
+        (None, Some(token)) => authenticator.verify(token).await?,
+        (None, None) => return Err(TokenError::Missing.into()),
     };
 
     let app = authenticator.known_app(grant.app.as_deref())?;
@@ -243,14 +255,17 @@ pub(super) async fn refresh(
         )];
     }
 
-    let grant = match check_while_open(authenticator, handle, token.as_deref(), &[]).await {
+    let checked = check_while_open(authenticator, handle, token.as_deref(), &[]).await;
+    let grant = match checked.map(|checked| checked.and_then(for_connection)) {
         Some(Ok(grant)) => grant,
         Some(Err(denied)) => return vec![refusal(id.as_deref(), &denied)],
         None => return Vec::new(),
     };
 
     handle.permissions.renew(&grant);
+    subscribe::enforce_rights(native, handle);
     presence_data::enforce_rights(&native.driver.peers.presence, handle);
+    follow::enforce_rights(&native.following, handle);
     let failure = match grant.meta {
         Some(meta) => presence_data::take_meta(native, handle, meta).await,
         None => None,

@@ -10,6 +10,7 @@ use switchboard_wire::client::ServerFrame;
 use super::json_frames;
 use super::requests::FollowRequest;
 use crate::connection::handle::Handle;
+use crate::connection::reply::{Reply, SubscriptionError};
 use crate::presence::users::{FollowError, UserFollowers};
 use crate::replica::Replica;
 
@@ -49,10 +50,7 @@ pub(crate) fn take(
     }
     let is_forbidden = |user: &&String| !handle.permissions.may_follow(user);
     if begins && let Some(user) = users.iter().find(is_forbidden) {
-        let why = format!(
-            "the token does not allow following {user:?}; its claim `follow` lists the allowed users"
-        );
-        return refuse("forbidden", why, false);
+        return refuse("forbidden", forbidden(user), false);
     }
 
     let app = scope::app_of(&handle.client.user);
@@ -72,4 +70,25 @@ pub(crate) fn take(
         revision: replica.revision(),
         data: None,
     })
+}
+
+/// Ends the following of users whom a newer token does not allow, and tells the client.
+pub(super) fn enforce_rights(following: &UserFollowers, handle: &Handle) {
+    let mut users = following.followed_by(handle.serial());
+    users.retain(|user| !handle.permissions.may_follow(scope::bare(user)));
+    following.unfollow(handle.serial(), &users);
+
+    if let Some(user) = users.first() {
+        let why = forbidden(scope::bare(user));
+        handle.reply(Reply::Refusal(
+            None,
+            SubscriptionError::new("forbidden", why),
+        ));
+    }
+}
+
+fn forbidden(user: &str) -> String {
+    format!(
+        "the token does not allow following {user:?}; its claim `follow` lists the allowed users"
+    )
 }

@@ -44,12 +44,18 @@ pub(super) fn admit(
     let headers = request.headers();
     let (address, remote) = client_address(request);
 
-    if !driver.peers.settings.asks_who_clients_are()
-        && (query.token.is_some() || headers.contains_key(header::AUTHORIZATION))
+    if !driver.peers.settings.asks_who_clients_are() && query.token.is_none() {
+        if headers.contains_key(header::AUTHORIZATION) {
+            return Err(unauthorized(driver.metrics(), TokenError::NotConfigured));
+        }
+        driver.admission.check_anonymous(headers)?;
+    }
+    if let Some(token) = &query.token
+        && !authenticator.may_check(token)
     {
         return Err(unauthorized(driver.metrics(), TokenError::NotConfigured));
     }
-    if authenticator.tokens.is_some() && query.user.is_some() && query.token.is_none() {
+    if authenticator.needs_tokens && query.user.is_some() && query.token.is_none() {
         return Err(unauthorized(driver.metrics(), TokenError::Missing));
     }
 
@@ -81,12 +87,11 @@ pub(super) fn admit(
 
     let trace = driver.trace_of(headers);
     let attributes = || {
-        Box::new(RequestAttributes::of(
-            request,
-            &driver.peers.settings.upstream,
-            remote.clone(),
-            trace.clone(),
-        ))
+        Box::new(
+            driver
+                .admission
+                .attributes_of(request, remote.clone(), trace.clone()),
+        )
     };
     let attributes = authenticator.auth_service.is_some().then(attributes);
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use switchboard_deadline::Deadline;
-use switchboard_directory::{Batch, Op, OpOutcome};
+use switchboard_directory::{Batch, Op, OpOutcome, scope};
 use switchboard_push::view::View;
 use switchboard_wire::client::ServerFrame;
 use switchboard_wire::peer::{Answer, PRESENCE_META_BYTES_MAX};
@@ -16,21 +16,25 @@ use crate::connection::handle::Handle;
 use crate::connection::reply::{Reply, SubscriptionError, answer_frame};
 use crate::presence::topics::Presence;
 
-/// Refusal for a client whose token withholds presence.
-pub(super) fn withheld() -> SubscriptionError {
-    SubscriptionError::new("forbidden", "the token withholds presence")
+/// Refusal for a client without the right to presence in a topic.
+pub(super) fn forbidden(topic: &str) -> SubscriptionError {
+    let topic = scope::bare(topic);
+    let why = format!(
+        "the token does not allow presence in {topic:?}; its claim `presence` lists the allowed topics"
+    );
+    SubscriptionError::new("forbidden", why)
 }
 
-/// Ends the part of a client in presence, if its token withholds that, and tells the client.
+/// Ends the presence that the token of a client does not allow, and tells the client.
 pub(super) fn enforce_rights(presence: &Presence, handle: &Handle) {
-    if handle.permissions.may_use_presence() {
-        return;
+    if !handle.may_set_status() {
+        presence.clear_status(handle.serial());
     }
 
-    let seen = presence.withhold_from(handle.serial());
-    if !seen.is_empty() {
-        handle.end_presence(&seen);
-        handle.reply(Reply::Refusal(None, withheld()));
+    let hidden = presence.hide_from(handle.serial(), |topic| !handle.may_see(topic));
+    handle.end_presence(&hidden);
+    for topic in &hidden {
+        handle.reply(Reply::Refusal(None, forbidden(topic)));
     }
 }
 
@@ -53,8 +57,12 @@ pub(super) fn set_status(
             why,
         ));
     }
-    if status.is_some() && !handle.permissions.may_use_presence() {
-        return answer_frame(id.map(|id| id.0), Err(withheld()));
+    if status.is_some() && !handle.may_set_status() {
+        let why = "a status needs a token with the claim `presence`";
+        return answer_frame(
+            id.map(|id| id.0),
+            Err(SubscriptionError::new("forbidden", why)),
+        );
     }
     if handle.grant().is_none() {
         return answer_frame(id.map(|id| id.0), Err(SubscriptionError::too_early()));

@@ -19,13 +19,14 @@ use super::requests::SubscriptionRequest;
 use super::{Native, credentials, json_frames, presence_data, recovery};
 use crate::admission::authenticator::Authenticator;
 use crate::connection::handle::Handle;
-use crate::connection::reply::{Reply, SubscriptionError, TopicChanges, answer_frame};
+use crate::connection::reply::{Notice, Reply, SubscriptionError, TopicChanges, answer_frame};
 use crate::peers::context::PeerContext;
 use crate::presence::places::TopicPlace;
 use crate::presence::topics::Presence;
 use crate::recovery::resume::ResumableClient;
 use crate::session::requests::submit;
 use crate::session::subscription::{Requester, UnconfirmedSubscription};
+use crate::tokens::TokenRights;
 use crate::upstream::AdmissionErrorKind;
 
 /// Limit for the log lines about topics that look like patterns.
@@ -53,20 +54,13 @@ pub(crate) async fn take(
     };
 
     if !begins {
-        native.driver.unsubscribe_explicitly(handle, &topics);
-        handle.decide(&topics, None);
-        handle.close_streams(&topics);
-        handle.end_presence(&topics);
+        end(native, handle, &topics);
         return answer_frame(id, Ok(context.replica.revision()));
-    }
-
-    if presence && !handle.permissions.may_use_presence() {
-        return answer_frame(id, Err(presence_data::withheld()));
     }
 
     let beyond: Vec<_> = topics
         .iter()
-        .filter(|topic| !handle.may_subscribe(topic))
+        .filter(|topic| !handle.may_subscribe(topic) || (presence && !handle.may_see(topic)))
         .cloned()
         .collect();
     let authorized = authorize(
@@ -105,7 +99,12 @@ pub(crate) async fn take(
     // The client's own request overrides an earlier unsubscription by a service.
     let overridden = decided(handle, &subscribe.added, TopicDecision::Unsubscribed);
     handle.decide(&overridden, None);
-    handle.decide(&beyond, Some(TopicDecision::Authorized));
+    let mut undecided = beyond.clone();
+    undecided.retain(|topic| handle.decision(topic) != Some(TopicDecision::Subscribed));
+    handle.decide(&undecided, Some(TopicDecision::Authorized));
+    if presence {
+        handle.authorize_presence(&beyond);
+    }
     submit(&context.table, &context.commands, subscribe);
     None
 }
@@ -120,23 +119,20 @@ async fn authorize(
     token: Option<&str>,
     id: Option<&RawValue>,
 ) -> Result<(), Option<ServerFrame>> {
-    let mut refused: Vec<String> = topics
-        .iter()
-        .map(|topic| scope::bare(topic).to_owned())
-        .collect();
+    let mut rights = Arc::<TokenRights>::default();
     let asks_service =
         authenticator.auth_service.is_some() && handle.permissions.asks_on_subscribe();
-    if !refused.is_empty() && (token.is_some() || asks_service) {
-        let checked = credentials::check_while_open(authenticator, handle, token, &refused).await;
+    if !topics.is_empty() && (token.is_some() || asks_service) {
+        let names: Vec<String> = topics
+            .iter()
+            .map(|topic| scope::bare(topic).to_owned())
+            .collect();
+        let checked = credentials::check_while_open(authenticator, handle, token, &names).await;
         let Some(checked) = checked else {
             return Err(None);
         };
         match checked {
-            Ok(grant) if with_presence && grant.rights.withholds_presence => {
-                let id = id.map(RawValue::to_owned);
-                return Err(answer_frame(id, Err(presence_data::withheld())));
-            }
-            Ok(grant) => refused.retain(|topic| !grant.rights.may_subscribe(topic)),
+            Ok(grant) => rights = grant.rights,
             // The client has shown no credentials, so only the topic can be wrong.
             Err(denied) if token.is_none() && denied.kind != AdmissionErrorKind::Temporary => {}
             Err(denied) if token.is_none() => {
@@ -151,13 +147,49 @@ async fn authorize(
         }
     }
 
-    match refused.first() {
-        Some(topic) => Err(answer_frame(
-            id.map(RawValue::to_owned),
-            Err(forbidden(topic)),
-        )),
+    let refusal = |topic: &Arc<str>| {
+        let name = scope::bare(topic);
+        let is_granted = rights.may_subscribe(name);
+        let may_see = handle.may_see(topic) || (is_granted && rights.may_see(name));
+
+        if !is_granted && !handle.may_subscribe(topic) {
+            Some(forbidden(name))
+        } else {
+            (with_presence && !may_see).then(|| presence_data::forbidden(topic))
+        }
+    };
+    match topics.iter().find_map(refusal) {
+        Some(why) => Err(answer_frame(id.map(RawValue::to_owned), Err(why))),
         None => Ok(()),
     }
+}
+
+/// Ends the subscriptions that a newer token does not allow, and tells the client.
+pub(super) fn enforce_rights(native: &Native, handle: &Handle) {
+    let mut topics = native
+        .driver
+        .table()
+        .subscriptions()
+        .of_connection(handle.serial());
+    // The topic without a name carries the broadcasts of an app.
+    topics.retain(|topic| !scope::bare(topic).is_empty() && !handle.may_subscribe(topic));
+    if topics.is_empty() {
+        return;
+    }
+
+    end(native, handle, &topics);
+    for topic in &topics {
+        handle.reply(Reply::Refusal(None, forbidden(scope::bare(topic))));
+    }
+    let begins = false;
+    handle.notice(Notice::Topics(Arc::new(TopicChanges { begins, topics })));
+}
+
+fn end(native: &Native, handle: &Handle, topics: &[Arc<str>]) {
+    native.driver.unsubscribe_explicitly(handle, topics);
+    handle.decide(topics, None);
+    handle.close_streams(topics);
+    handle.end_presence(topics);
 }
 
 /// Those of the topics with this decision.

@@ -80,6 +80,7 @@ impl Bench {
     async fn start_without_session(change: impl FnOnce(&mut Settings)) -> Self {
         let mut settings = Settings {
             id: String::from("gw-1"),
+            anonymous_clients: true,
             ..Settings::default()
         };
         // The replica gets no updates here, so waiting for it would only take time.

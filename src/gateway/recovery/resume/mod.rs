@@ -82,6 +82,8 @@ pub(crate) struct ResumableClient {
     pub(crate) topics: Vec<Arc<str>>,
     /// Topics whose subscribers are shown to the client.
     pub(crate) seen: Vec<Arc<str>>,
+    /// Topics whose decisions also allow presence.
+    pub(crate) authorized_presence: Vec<Arc<str>>,
     pub(crate) decisions: TopicDecisions,
 }
 
@@ -158,6 +160,7 @@ pub(crate) async fn find_resumable(
         gateway,
         topics: offer.topics,
         seen: offer.with_presence,
+        authorized_presence: offer.authorized_presence,
         decisions: offer.decisions,
     })
 }
@@ -359,6 +362,7 @@ pub(crate) async fn resumable(
         topics,
         with_presence,
         decisions: handle.decisions_for_next_gateway(),
+        authorized_presence: handle.authorized_presence(),
     })
 }
 

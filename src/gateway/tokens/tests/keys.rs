@@ -143,7 +143,10 @@ pub(crate) fn settings(keys: KeySet) -> Settings {
 
 /// Converts an object into claims.
 pub(crate) fn claims(object: &Value) -> Map<String, Value> {
-    object.as_object().unwrap().clone()
+    let mut claims = object.as_object().unwrap().clone();
+    let in_an_hour = switchboard_runtime::clock::wall_ms() / 1000 + 3600;
+    claims.entry("exp").or_insert(in_an_hour.into());
+    claims
 }
 
 /// Creates a token that is signed with [`SECRET`].

@@ -22,11 +22,22 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use keys::{SECRET, claims, ed25519, jwks, p256, p384, rsa, settings, token};
+use keys::{SECRET, ed25519, jwks, p256, p384, rsa, settings};
 use switchboard_test_support::{effort, patience};
 
 /// Fixed time, in ms since 1970.
 const NOW_MS: u64 = 1_900_000_000_000;
+
+/// Claims that last for an hour from [`NOW_MS`], unless they have an end.
+fn claims(object: &Value) -> serde_json::Map<String, Value> {
+    let mut claims = object.as_object().unwrap().clone();
+    claims.entry("exp").or_insert(json!(NOW_MS / 1000 + 3600));
+    claims
+}
+
+fn token(object: &Value) -> String {
+    keys::token(&Value::Object(claims(object)))
+}
 
 fn verifier(keys: KeySet) -> Verifier {
     with(settings(keys))
@@ -153,31 +164,34 @@ fn a_key_for_other_operations_checks_no_token() {
         let mut set: Value = serde_json::from_str(&jwks(&[("a", &p256(1))])).unwrap();
         set["keys"][0]["key_ops"] = operations;
         assert_eq!(
-            KeySet::jwks(set.to_string().as_bytes(), false).is_ok(),
-            is_usable,
+            KeySet::jwks(set.to_string().as_bytes(), true)
+                .unwrap()
+                .len(),
+            usize::from(is_usable),
             "{set}"
         );
     }
 }
 
 #[test]
-fn a_comment_in_a_secret_file_is_no_secret() {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    let comment = "# managed by our configuration tool, do not edit\n";
-    std::fs::write(file.path(), comment).unwrap();
-    assert!(
-        Secret::read(file.path())
-            .unwrap_err()
-            .to_string()
-            .contains("only comments")
-    );
-    std::fs::write(file.path(), [comment.as_bytes(), SECRET, b"\n"].concat()).unwrap();
-    let verifier = verifier(KeySet::shared(&Secret::read(file.path()).unwrap()).unwrap());
-    assert!(
-        verifier
-            .check(&token(&json!({ "sub": "a" })), NOW_MS)
-            .is_ok()
-    );
+fn no_part_of_a_file_with_public_keys_is_ignored() {
+    let first = p256(1).public_pem;
+    let second = ed25519(2).public_pem;
+    let read = |text: String| KeySet::public_pem(text.as_bytes()).map(|keys| keys.len());
+    assert_eq!(read(format!("# ours\n{first}\n{second}")), Ok(2));
+
+    let commented: Vec<_> = second.lines().map(|line| format!("#{line}")).collect();
+    assert_eq!(read(format!("{first}{}", commented.join("\n"))), Ok(1));
+
+    let line = first.lines().count() + 1;
+    let headless = second.split_once('\n').unwrap().1;
+    for rest in [
+        headless,
+        &second[..40],
+        &second.replace("PUBLIC KEY", "CERTIFICATE"),
+    ] {
+        assert_eq!(read(format!("{first}{rest}")), Err(KeyError::PemLine(line)));
+    }
 }
 
 #[test]
@@ -225,10 +239,7 @@ fn a_public_key_is_never_a_secret_and_nothing_is_taken_unsigned() {
     // A published key set contains no secrets.
     let secret =
         json!({ "keys": [{ "kty": "oct", "k": URL_SAFE_NO_PAD.encode(SECRET) }] }).to_string();
-    assert_eq!(
-        KeySet::jwks(secret.as_bytes(), false).unwrap_err(),
-        KeyError::NoneUsable(1)
-    );
+    assert!(KeySet::jwks(secret.as_bytes(), false).unwrap().is_empty());
     let of_file = verifier(KeySet::jwks(secret.as_bytes(), true).unwrap());
     assert!(
         of_file
@@ -428,7 +439,7 @@ fn the_newer_name_of_an_algorithm_means_the_same() {
     let signed = format!(
         "{}.{}",
         part(json!({ "alg": "Ed25519" })),
-        part(json!({ "sub": "alice" }))
+        part(json!({ "sub": "alice", "exp": NOW_MS / 1000 + 60 }))
     );
     let token = format!(
         "{signed}.{}",
@@ -455,7 +466,6 @@ fn the_newer_name_of_an_algorithm_means_the_same() {
 fn a_little_difference_of_clocks_is_put_up_with() {
     let seconds = NOW_MS / 1000;
     let ends = |exp: f64| grant(&json!({ "sub": "a", "exp": exp })).map(|grant| grant.expires_ms);
-    assert_eq!(grant(&json!({ "sub": "a" })).unwrap().expires_ms, None);
     assert_eq!(ends(seconds as f64 + 60.5), Ok(Some(NOW_MS + 60_500)));
     // A client that comes a little late stays until the end of the leeway.
     assert_eq!(ends(seconds as f64 - 3.0), Ok(Some(NOW_MS + 2_000)));
@@ -551,10 +561,15 @@ fn of_a_set_only_what_can_check_tokens_is_taken() {
         json!(7),
     ];
     let only_unusable = json!({ "keys": unusable }).to_string();
-    assert_eq!(
-        KeySet::jwks(only_unusable.as_bytes(), false).unwrap_err(),
-        KeyError::NoneUsable(6)
+    assert!(
+        KeySet::jwks(only_unusable.as_bytes(), false)
+            .unwrap()
+            .is_empty()
     );
+    assert!(matches!(
+        KeySet::jwks(only_unusable.as_bytes(), true),
+        Err(KeyError::Unusable(_))
+    ));
     let with_good = [unusable, vec![good.jwk.clone()]].concat();
     let set = json!({ "keys": with_good }).to_string();
     assert_eq!(KeySet::jwks(set.as_bytes(), false).unwrap().len(), 1);
@@ -618,7 +633,7 @@ impl Issuer {
 
     /// Creates a verifier with the keys of this server, and with this minimum pause between reads.
     fn verifier(&self, pause_min: Duration, tasks: &mut JoinSet<()>) -> Arc<Verifier> {
-        let mut settings = settings(KeySet::default());
+        let mut settings = settings(KeySet::secret(SECRET).unwrap());
         let at = JwksLocation::Url(self.url.clone());
         settings.jwks = Some(JwksSource {
             at,
@@ -675,7 +690,6 @@ async fn new_keys_are_found_by_tokens_that_name_them_and_old_ones_stay_while_the
     for (status, nonsense) in [
         (StatusCode::INTERNAL_SERVER_ERROR, jwks(&[("old", &old)])),
         (StatusCode::OK, String::from("<html>")),
-        (StatusCode::OK, String::from("{\"keys\":[]}")),
         (StatusCode::OK, " ".repeat(300 << 10)),
     ] {
         issuer.show(status, nonsense);
@@ -708,9 +722,75 @@ async fn strangers_do_not_make_the_issuer_be_asked_all_the_time() {
         let refused = verifier
             .verify(&signed(&unknown, &format!("guess-{n}")))
             .await;
-        assert_eq!(refused, Err(TokenError::UnknownKey));
+        assert_eq!(refused, Err(TokenError::KeyPending));
     }
     assert_eq!(issuer.asked(), 1);
+}
+
+#[tokio::test]
+async fn an_unknown_key_is_final_only_after_a_read_also_beside_a_secret() {
+    let old = p256(1);
+    let new = p256(2);
+    let issuer = Issuer::start(jwks(&[("old", &old)])).await;
+    let mut tasks = JoinSet::new();
+    let verifier = issuer.verifier(Duration::from_millis(20), &mut tasks);
+    verifier.verify(&signed(&old, "old")).await.unwrap();
+
+    issuer.show(StatusCode::SERVICE_UNAVAILABLE, String::new());
+    let of_new = signed(&new, "new");
+    until(&verifier, &of_new, |outcome| {
+        assert_eq!(*outcome, Err(TokenError::KeyPending));
+        issuer.asked() > 3
+    })
+    .await;
+
+    issuer.show(StatusCode::OK, jwks(&[("old", &old), ("new", &new)]));
+    until(&verifier, &of_new, |outcome| {
+        assert!(outcome.as_ref().err().is_none_or(TokenError::is_temporary));
+        outcome.is_ok()
+    })
+    .await;
+
+    // An empty set revokes all keys, and says nothing about the secret.
+    issuer.show(StatusCode::OK, jwks(&[]));
+    let is_unknown = |outcome: &Result<_, _>| *outcome == Err(TokenError::UnknownKey);
+    until(&verifier, &signed(&new, "other"), is_unknown).await;
+    until(&verifier, &of_new, is_unknown).await;
+
+    let forger = Minter::secret(&[b'x'; 32], None)
+        .unwrap()
+        .key_id(Some("a".into()));
+    let forged = forger.mint(&claims(&json!({ "sub": "alice" })));
+    assert_eq!(verifier.verify(&forged).await, Err(TokenError::Signature));
+}
+
+#[test]
+fn a_token_needs_a_plausible_end() {
+    let minter = Minter::secret(SECRET, None).unwrap();
+    let check = |exp: Value| {
+        let claims = json!({ "sub": "alice", "exp": exp });
+        with_secret().check(&minter.mint(claims.as_object().unwrap()), NOW_MS)
+    };
+
+    let in_days = |days: u64| json!(NOW_MS / 1000 + days * 24 * 3600);
+    check(in_days(400)).unwrap();
+    for exp in [Value::Null, json!(NOW_MS + 60_000), in_days(401)] {
+        assert!(matches!(check(exp), Err(TokenError::Claim { claim, .. }) if claim == "exp"));
+    }
+}
+
+#[test]
+fn the_audience_may_be_the_authorized_party() {
+    let verifier = with(Settings {
+        audience: vec![String::from("chat")],
+        ..settings(KeySet::secret(SECRET).unwrap())
+    });
+    let check = |claims| verifier.check(&token(&claims), NOW_MS);
+
+    check(json!({ "sub": "a", "azp": "chat" })).unwrap();
+    check(json!({ "sub": "a", "azp": "chat", "aud": "account" })).unwrap();
+    let other = check(json!({ "sub": "a", "azp": "blog", "aud": "account" }));
+    assert_eq!(other, Err(TokenError::Audience));
 }
 
 #[tokio::test]

@@ -167,6 +167,7 @@ impl WebhookNode {
         let shared = SenderContext {
             feeds: self.node.lock().unwrap().feeds(),
             http: Client::new(),
+            http_of_apps: Client::new(),
             secrets: WebhookSecrets::default(),
             record,
             retry_policy: RetryPolicy {

@@ -19,7 +19,7 @@ pub(super) struct SecretFlags {
 }
 
 impl SecretFlags {
-    /// Text of the file, without the white space around it.
+    /// Secret in the file.
     pub(super) fn read(&self) -> Result<Option<String>, CommandError> {
         let Some(file) = &self.app_secret_file else {
             return Ok(None);
@@ -28,14 +28,18 @@ impl SecretFlags {
         let text = read_secret(file).map_err(|error| {
             CommandError::new(Exit::Failed, format!("--app-secret-file: {error}"))
         })?;
-        Ok(Some(text.trim().to_owned()))
+        Ok(Some(text))
     }
 }
 
 /// Key, settings and webhooks of an app.
 #[derive(Debug, Clone, Args)]
 pub(super) struct AppFlags {
-    /// Public key, by which clients name the app. A new app gets a random one by default
+    /// Speak the Pusher protocol, with a public key. --app-key, --client-events,
+    /// --subscription-count and --webhook turn this on, too
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pusher: Option<bool>,
+    /// Public key, by which clients of the Pusher protocol name the app. By default, a random one
     #[arg(long, value_name = "KEY")]
     app_key: Option<String>,
     /// Serve clients and services of the app
@@ -106,6 +110,7 @@ impl AppFlags {
 
         AppBody {
             id: None,
+            pusher: self.pusher,
             key: self.app_key.clone(),
             secret: None,
             enabled: self.enabled,

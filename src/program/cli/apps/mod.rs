@@ -1,4 +1,4 @@
-//! `switchboard apps`: tenants and their credentials for the Pusher protocol.
+//! `switchboard apps`: tenants and their credentials.
 
 mod flags;
 
@@ -20,7 +20,8 @@ use super::{ApiOptions, CommandError, times};
 /// Examples in the long help.
 const EXAMPLES: &str = r#"Examples:
   switchboard apps
-  switchboard apps create --client-events >> .env
+  switchboard apps create shop >> .env
+  switchboard apps create --pusher >> .env
   switchboard apps create 4711 --app-key key-4711 --app-secret-file pusher.secret
   switchboard apps update 4711 --connections-max 5000 --webhook https://example.com/pusher
   switchboard apps rotate 4711 --grace 10m
@@ -44,7 +45,8 @@ enum AppsVerb {
         #[command(flatten)]
         api: ApiOptions,
     },
-    /// Create an app, and print its id, key and secret. The secret is not shown again
+    /// Create an app, and print its id and the secret that signs its tokens. The secret is not
+    /// shown again
     Create {
         /// Unique id. By default, random digits
         id: Option<String>,
@@ -161,7 +163,7 @@ fn table(apps: Vec<AppDetails>, api: &ApiOptions) -> Result<(), CommandError> {
         let limit = Some(settings.connections_max).filter(|max| *max > 0);
         let cells = [
             app.id,
-            app.key,
+            or_none(app.key),
             yes_or_no(settings.enabled),
             yes_or_no(settings.client_events),
             or_none(limit),
@@ -208,9 +210,13 @@ async fn change(
     };
 
     // The variables stand alone on stdout, so that a script can append them to a `.env` file.
-    print::line(
-        format!("PUSHER_APP_ID={id}\nPUSHER_APP_KEY={key}\nPUSHER_APP_SECRET={secret}").as_bytes(),
-    )?;
+    let variables = match key {
+        Some(key) => {
+            format!("PUSHER_APP_ID={id}\nPUSHER_APP_KEY={key}\nPUSHER_APP_SECRET={secret}")
+        }
+        None => format!("SWITCHBOARD_APP_ID={id}\nSWITCHBOARD_APP_SECRET={secret}"),
+    };
+    print::line(variables.as_bytes())?;
 
     let previous = app
         .previous_secret_expires

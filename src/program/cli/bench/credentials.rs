@@ -66,6 +66,7 @@ impl Credentials {
         }
 
         let args = MintArgs {
+            presence: Vec::new(),
             publish: Vec::new(),
             user: String::new(),
             app: app.map(str::to_owned),

@@ -27,7 +27,7 @@ const EXAMPLES: &str = "Examples:
   switchboard init --dir cluster --hosts a,b,c,d,e --gateways x    # growth: keeps secrets
   switchboard init --dir cluster --hosts a,b,c --from /var/lib/switchboard/standalone
   switchboard init --dir cluster --nodes a,b,c --gateways x,y      # separate roles
-  switchboard init --dir secrets                                   # only the three secrets";
+  switchboard init --dir secrets                                   # only the secrets";
 
 /// Group of the flags that name the nodes. They exclude each other.
 const VOTERS: &str = "voters";

@@ -4,12 +4,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use switchboard_runtime::net::{TextFileError, read_text};
-use switchboard_runtime::secret_file::without_filler;
+use switchboard_runtime::secret_file::{self, SecretFileError};
 
 use super::processes::{Process, Role};
 use super::settings::{Template, UpdateError, names_secret};
 use super::targets::{self, TARGETS};
-use crate::installation::{self, CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET, keep_or_write};
+use crate::installation::{
+    self, CLUSTER_SECRET, FIRST_KEY, METRICS_KEY, TOKEN_SECRET, UPSTREAM_SECRET, keep_or_write,
+};
 
 /// Reason why a run writes no files, or not all of them.
 #[derive(Debug, thiserror::Error)]
@@ -18,6 +20,8 @@ pub(super) enum PlanError {
     ReadDir { dir: PathBuf, source: io::Error },
     #[error(transparent)]
     ReadFile(#[from] TextFileError),
+    #[error(transparent)]
+    Secret(#[from] SecretFileError),
     #[error("{path} can't be written: {source}")]
     Write { path: PathBuf, source: io::Error },
     #[error(
@@ -123,7 +127,13 @@ impl<'a> Plan<'a> {
         folders.extend(earlier_hosts.map(Path::to_owned));
         folders.extend(processes.iter().map(|process| dir.join(&process.host)));
 
-        for name in [CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET] {
+        for name in [
+            CLUSTER_SECRET,
+            FIRST_KEY,
+            TOKEN_SECRET,
+            UPSTREAM_SECRET,
+            METRICS_KEY,
+        ] {
             let text = match existing_secret(name, &folders)? {
                 Some(text) => text,
                 None => new_secret(name, dir, from, &earlier)?,
@@ -291,12 +301,9 @@ fn settings_file(
 
 /// Text of a secret that exists in one of the folders. All of its copies have to agree.
 fn existing_secret(name: &str, folders: &[PathBuf]) -> Result<Option<String>, PlanError> {
-    let words = |text: &str| -> Vec<String> {
-        without_filler(text)
-            .unwrap_or_default()
-            .split_whitespace()
-            .map(str::to_owned)
-            .collect()
+    let secrets = |path: &Path, text: &str| match name {
+        FIRST_KEY | UPSTREAM_SECRET => secret_file::SecretFile::of_one(path).parse(text),
+        _ => secret_file::SecretFile::of_several(path).parse(text),
     };
 
     let mut first: Option<(PathBuf, String)> = None;
@@ -304,12 +311,12 @@ fn existing_secret(name: &str, folders: &[PathBuf]) -> Result<Option<String>, Pl
         let Some(text) = read_if_there(&path)? else {
             continue;
         };
-        if words(&text).is_empty() {
+        if secrets(&path, &text)?.is_empty() {
             return Err(PlanError::EmptySecret(path));
         }
 
         let (known_path, known) = first.get_or_insert_with(|| (path.clone(), text.clone()));
-        if words(known) != words(&text) {
+        if secrets(known_path, known)? != secrets(&path, &text)? {
             return Err(PlanError::SecretsDiffer(known_path.clone(), path));
         }
     }
@@ -332,7 +339,7 @@ fn new_secret(
     }
 
     match used_by {
-        None => Ok(installation::new_secret()),
+        None => Ok(installation::new_secret(name)),
         Some(used_by) => Err(PlanError::MissingSecret {
             path: dir.join(name),
             used_by: used_by.to_owned(),

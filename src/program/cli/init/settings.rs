@@ -8,7 +8,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::processes::{Process, Role};
 use crate::config::blanks::plain_between_tokens;
-use crate::installation::{CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET};
+use crate::installation::{CLUSTER_SECRET, FIRST_KEY, METRICS_KEY, TOKEN_SECRET, UPSTREAM_SECRET};
 
 /// Facts that the files of all processes share.
 #[derive(Debug)]
@@ -81,8 +81,10 @@ impl Template<'_> {
             line("listen_clients", &host.listener(host.clients_port())),
             line("listen_api", &host.listener(host.api_port())),
             self.file("cluster_secret_file", CLUSTER_SECRET),
+            self.file("metrics_key_file", METRICS_KEY),
             self.file("first_key_file", FIRST_KEY),
             self.file("client_token_hmac_secret_file", TOKEN_SECRET),
+            self.file("upstream_secret_file", UPSTREAM_SECRET),
         ];
         lines.extend(self.backups(host));
         lines.extend(balancer());
@@ -94,6 +96,7 @@ impl Template<'_> {
         lines.extend(listeners(node));
         lines.extend([
             self.file("cluster_secret_file", CLUSTER_SECRET),
+            self.file("metrics_key_file", METRICS_KEY),
             self.file("first_key_file", FIRST_KEY),
         ]);
         lines.extend(self.backups(node));
@@ -108,7 +111,9 @@ impl Template<'_> {
         lines.extend(listeners(gateway));
         lines.extend([
             self.file("cluster_secret_file", CLUSTER_SECRET),
+            self.file("metrics_key_file", METRICS_KEY),
             self.file("client_token_hmac_secret_file", TOKEN_SECRET),
+            self.file("upstream_secret_file", UPSTREAM_SECRET),
         ]);
         lines.extend(balancer());
         lines

@@ -2,11 +2,13 @@
 
 use std::path::Path;
 
+use switchboard_runtime::net::http::is_public;
+
 use super::plan::{Change, HostFile};
 use super::processes::Process;
 use super::targets::TARGETS;
 use crate::cli::first_commands::{ClientAccess, FirstCommands, quoted};
-use crate::installation::{CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET};
+use crate::installation::{CLUSTER_SECRET, FIRST_KEY, METRICS_KEY, TOKEN_SECRET, UPSTREAM_SECRET};
 
 /// Folder in which the units of systemd expect configuration files.
 pub(super) const CONFIG_DIR: &str = "/etc/switchboard";
@@ -17,12 +19,16 @@ pub(super) const STATE_DIR: &str = "/var/lib/switchboard";
 /// Folder in which the package has the files for Prometheus and Grafana.
 const MONITORING_DIR: &str = "/usr/share/switchboard/monitoring";
 
+/// Local port of the first tunnel to a public host.
+const FIRST_TUNNEL_PORT: u16 = 18100;
+
 /// Without `-n`, `ssh` would read the commands that were pasted after it.
 const SSH_WITHOUT_INPUT: &str = "ssh -n";
 
 const TLS: &str = "\
 # The processes encrypt their streams to each other. Clients and the API have no TLS yet: end it at
-# a proxy, or give each process a certificate for its host with tls_cert_file and tls_key_file.";
+# a proxy, or give each process a certificate for its host with tls_cert_file and tls_key_file.
+# Until then, commands send their key only to private addresses, or through a tunnel (ssh -L).";
 
 /// Result of a run.
 pub(super) struct Steps<'a> {
@@ -65,14 +71,18 @@ impl Steps<'_> {
                 self.dir.display()
             ),
             format!(
-                "#   {CLUSTER_SECRET}  for all processes (--cluster-secret-file); a backup needs it, too"
+                "#   {CLUSTER_SECRET}   for all processes (--cluster-secret-file); a backup needs it, too"
             ),
             format!(
-                "#   {FIRST_KEY}       for directory nodes (--first-key-file); the first key for the API"
+                "#   {FIRST_KEY}        for directory nodes (--first-key-file); the first key for the API"
             ),
             format!(
-                "#   {TOKEN_SECRET}    for gateways (--client-token-hmac-secret-file) and your application"
+                "#   {TOKEN_SECRET}     for gateways (--client-token-hmac-secret-file) and your application"
             ),
+            format!(
+                "#   {UPSTREAM_SECRET}  for gateways (--upstream-secret-file) and the services that they call"
+            ),
+            format!("#   {METRICS_KEY}      for all processes (--metrics-key-file) and Prometheus"),
         ]
     }
 
@@ -186,15 +196,40 @@ impl Steps<'_> {
     }
 
     fn try_out(&self) -> Vec<String> {
+        let mut lines = vec![String::from(
+            "# 3. Check the cluster, its keys for services, and a token for a client.",
+        )];
+
+        // No key travels to a public address without TLS, so a tunnel leads there.
+        let mut tunnels = 0;
+        let mut reach = |process: &Process, port: u16| {
+            if !process
+                .host
+                .trim_matches(['[', ']'])
+                .parse()
+                .is_ok_and(is_public)
+            {
+                return process.address(port);
+            }
+            let local = format!("127.0.0.1:{}", FIRST_TUNNEL_PORT + tunnels);
+            tunnels += 1;
+            lines.push(format!(
+                "ssh -fN -L {local}:{} {}",
+                process.address(port),
+                process.host
+            ));
+            local
+        };
+
         let apis: Vec<String> = self
             .nodes()
-            .map(|node| format!("http://{}", node.address(node.api_port())))
+            .map(|node| format!("http://{}", reach(node, node.api_port())))
             .collect();
         let key = self.dir.join(FIRST_KEY);
         let secret = self.dir.join(TOKEN_SECRET);
         let gateway = self.processes.iter().find(|it| it.role.has_gateway());
         let clients = gateway.map(|gateway| ClientAccess {
-            url: format!("ws://{}/ws", gateway.address(gateway.clients_port())),
+            url: format!("ws://{}/ws", reach(gateway, gateway.clients_port())),
             secret_file: &secret,
         });
         let is_new =
@@ -206,9 +241,6 @@ impl Steps<'_> {
             clients,
         };
 
-        let mut lines = vec![String::from(
-            "# 3. Check the cluster, its keys for services, and a token for a client.",
-        )];
         lines.extend(commands.lines());
         lines
     }
@@ -219,6 +251,12 @@ impl Steps<'_> {
             format!("# 4. {} has the targets for Prometheus.", file.display()),
             format!("#    Copy it into the folder `targets` of your copy of {MONITORING_DIR},"),
             String::from("#    under a name of its own for each cluster."),
+            format!(
+                "#    Copy {METRICS_KEY} beside the configuration of Prometheus, for its user alone."
+            ),
+            String::from(
+                "#    Clusters of one Prometheus share that key: put it into --dir before the first run.",
+            ),
         ];
         if !self.has_targets {
             lines.push(String::from(

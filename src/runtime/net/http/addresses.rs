@@ -57,3 +57,37 @@ pub(super) fn translated(ip: IpAddr) -> IpAddr {
         v4 => v4,
     }
 }
+
+/// Whether an address belongs to the internet, and not to a machine or a private network.
+pub fn is_public(ip: IpAddr) -> bool {
+    match translated(ip) {
+        IpAddr::V4(v4) => !matches!(
+            v4.octets(),
+            [0 | 10 | 127 | 224.., ..]
+                | [100, 64..=127, ..]
+                | [169, 254, ..]
+                | [172, 16..=31, ..]
+                | [192, 0, 0, _]
+                | [192, 168, ..]
+                | [198, 18..=19, ..]
+        ),
+        IpAddr::V6(v6) => matches!(v6.segments(), [0x2000..=0x3fff, ..]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_public_in_none_of_the_private_forms() {
+        let private = "0.1.2.3 10.0.0.1 100.64.0.1 127.0.0.2 169.254.0.1 172.31.0.1 192.168.0.1 \
+                       ::1 fd00::1 fe80::1 ::ffff:10.0.0.1 64:ff9b::a00:1";
+        for ip in private.split(' ') {
+            assert!(!is_public(ip.parse().unwrap()), "{ip}");
+        }
+        for ip in ["192.0.2.1", "172.32.0.1", "2001:db8::1", "::ffff:192.0.2.1"] {
+            assert!(is_public(ip.parse().unwrap()), "{ip}");
+        }
+    }
+}

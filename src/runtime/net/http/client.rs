@@ -194,6 +194,12 @@ impl Client {
         Self::with_tls(Tls::of_process(), Dialer::Direct)
     }
 
+    /// Creates a client for requests with keys, tokens or cookies. It sends nothing in plain HTTP
+    /// to a public address.
+    pub fn confidential() -> Self {
+        Self::with_tls(Tls::of_process(), Dialer::Confidential)
+    }
+
     /// Creates a client for URLs that callers name. It connects only where the rule allows, and
     /// limits its attempts at a failing [`PeerKind::Receiver`].
     pub fn to_callers(destinations: Arc<Destinations>) -> Self {

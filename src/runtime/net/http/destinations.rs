@@ -17,8 +17,9 @@ use axum::http::Uri;
 use ipnet::IpNet;
 use switchboard_deadline::Deadline;
 
-use super::addresses::{ResolveFn, address_of, resolve, translated};
+use super::addresses::{ResolveFn, address_of, is_public, resolve, translated};
 use super::cluster_listeners::{ClusterListeners, ListAddresses};
+use super::dialer::connect_to_first;
 use crate::net::{self, LogThrottle, Stream};
 
 /// Addresses outside the link-local networks where a cloud serves credentials or settings of the
@@ -147,6 +148,17 @@ pub enum ForbiddenDestination {
     /// Listener of the cluster itself.
     #[error("the cluster itself listens on {0}, which --callback-allow can't allow")]
     Cluster(SocketAddr),
+    /// Host that an app names, and that is not known to be public. The app must not learn the
+    /// address.
+    #[error(
+        "{0} has no public address, and an app reaches others only if the operator names them in --callback-allow"
+    )]
+    NotPublic(String),
+    /// Public address of a request with secrets and without TLS.
+    #[error(
+        "{0} is a public address, to which no secret travels in plain HTTP; use https://, a private address, or a tunnel such as `ssh -L`"
+    )]
+    Unencrypted(IpAddr),
 }
 
 /// Rule for the destinations of requests to URLs that callers name.
@@ -156,7 +168,9 @@ pub enum ForbiddenDestination {
 pub struct Destinations {
     /// The only allowed destinations. Empty for the default rule.
     allowed: Arc<[AllowedDestination]>,
-    cluster: Option<ClusterListeners>,
+    /// Whether the default rule allows only public addresses.
+    is_for_apps: bool,
+    cluster: Option<Arc<ClusterListeners>>,
     resolve: ResolveFn,
     /// Limits the log line about refused connections.
     refusals: LogThrottle,
@@ -193,7 +207,8 @@ impl Destinations {
     ) -> Self {
         Self {
             allowed,
-            cluster,
+            is_for_apps: false,
+            cluster: cluster.map(Arc::new),
             resolve,
             refusals: LogThrottle::default(),
         }
@@ -206,6 +221,19 @@ impl Destinations {
         let resolve = Arc::clone(&self.resolve);
         let cluster = ClusterListeners::new(bound, list, Arc::clone(&resolve));
         Self::new(Arc::clone(&self.allowed), Some(cluster), resolve)
+    }
+
+    /// The same rule for URLs that tenants name. Unless the operator has a list of destinations, it
+    /// allows only public addresses.
+    #[must_use]
+    pub fn for_apps(&self) -> Self {
+        Self {
+            allowed: Arc::clone(&self.allowed),
+            is_for_apps: self.allowed.is_empty(),
+            cluster: self.cluster.clone(),
+            resolve: Arc::clone(&self.resolve),
+            refusals: LogThrottle::default(),
+        }
     }
 
     /// Checks a URL as far as that needs no name resolution.
@@ -250,6 +278,9 @@ impl Destinations {
     /// Checks an IP address of `host`, except for the listeners of the cluster.
     fn check_ip(&self, host: &str, ip: IpAddr) -> Result<(), ForbiddenDestination> {
         let ip = translated(ip);
+        if self.is_for_apps && !is_public(ip) {
+            return Err(ForbiddenDestination::NotPublic(host.to_owned()));
+        }
         if ip.is_unspecified() || ip.is_multicast() || ip == IpAddr::V4(Ipv4Addr::BROADCAST) {
             return Err(ForbiddenDestination::NoMachine(ip));
         }
@@ -279,6 +310,9 @@ impl Destinations {
             .await;
         let found = found.ok().and_then(Result::ok).unwrap_or_default();
 
+        if found.is_empty() && self.is_for_apps {
+            return Err(refused(ForbiddenDestination::NotPublic(host.to_owned())));
+        }
         if found.is_empty()
             && !self.allowed.is_empty()
             && !self.allowed.iter().any(|allowed| allowed.names(host))
@@ -297,17 +331,7 @@ impl Destinations {
     /// Those of the connection. If the rule allows none of the addresses, the error contains a
     /// [`ForbiddenDestination`].
     pub(super) async fn connect(&self, address: &str) -> io::Result<Stream> {
-        let attempt = async {
-            let mut failure =
-                io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
-            for address in self.allowed_addresses(address).await? {
-                match net::connect(&address.to_string()).await {
-                    Ok(stream) => return Ok(stream),
-                    Err(error) => failure = error,
-                }
-            }
-            Err(failure)
-        };
+        let attempt = async { connect_to_first(self.allowed_addresses(address).await?).await };
 
         let attempt = Deadline::after(net::CONNECT_TIMEOUT).limit(attempt);
         attempt
@@ -368,6 +392,9 @@ mod tests {
     /// Kind of refusal for an address of `hooks.example.com`.
     fn refusal(rule: &Destinations, ip: &str) -> &'static str {
         match rule.check_ip("hooks.example.com", ip.parse().unwrap()) {
+            Err(ForbiddenDestination::NotPublic(_) | ForbiddenDestination::Unencrypted(_)) => {
+                "private"
+            }
             Ok(()) => "",
             Err(ForbiddenDestination::LinkLocal(_)) => "link-local",
             Err(ForbiddenDestination::NoMachine(_)) => "no machine",

@@ -4,7 +4,7 @@
 
 use std::fmt;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
@@ -18,8 +18,8 @@ use hyper_util::rt::TokioIo;
 use switchboard_deadline::Deadline;
 use tower_service::Service;
 
-use super::addresses::address_of;
-use super::destinations::Destinations;
+use super::addresses::{address_of, is_public, resolve};
+use super::destinations::{Destinations, ForbiddenDestination};
 use crate::net;
 
 static PROXY: LazyLock<Option<Proxy>> = LazyLock::new(Proxy::from_env);
@@ -32,6 +32,8 @@ pub type DialFn = Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<net::Strea
 pub(super) enum Dialer {
     /// To any address.
     Direct,
+    /// To any address with TLS, and without TLS only to addresses that are not public.
+    Confidential,
     /// Only where the rule allows.
     Limited(Arc<Destinations>),
     /// With a function.
@@ -67,11 +69,48 @@ impl Dialer {
         }
 
         match self {
-            Self::Direct => net::connect(&address).await,
+            Self::Confidential if uri.scheme() != Some(&Scheme::HTTPS) => {
+                connect_privately(address).await
+            }
+            Self::Direct | Self::Confidential => net::connect(&address).await,
             Self::Limited(destinations) => destinations.connect(&address).await,
             Self::Custom(dial) => dial(address).await,
         }
     }
+}
+
+/// Connects to one of the addresses of `host:port` that are not public.
+async fn connect_privately(address: String) -> io::Result<net::Stream> {
+    let attempt = async {
+        let found = resolve(address).await?;
+        let (public, private): (Vec<SocketAddr>, Vec<SocketAddr>) =
+            found.iter().partition(|found| is_public(found.ip()));
+
+        if private.is_empty()
+            && let Some(public) = public.first()
+        {
+            let forbidden = ForbiddenDestination::Unencrypted(public.ip());
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, forbidden));
+        }
+        connect_to_first(private).await
+    };
+
+    let attempt = Deadline::after(net::CONNECT_TIMEOUT).limit(attempt);
+    attempt
+        .await
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+}
+
+/// Connects to the first address that accepts.
+pub(super) async fn connect_to_first(addresses: Vec<SocketAddr>) -> io::Result<net::Stream> {
+    let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
+    for address in addresses {
+        match net::connect(&address.to_string()).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => failure = error,
+        }
+    }
+    Err(failure)
 }
 
 /// Connector for plain TCP, through [`net::connect`], which a simulator can replace, or through a

@@ -24,6 +24,7 @@ mod tests;
 mod tls;
 mod wrong_port;
 
+pub use addresses::is_public;
 pub use client::{Client, ClientError, PeerKind, Response, ResponseStream, check_url};
 pub use cluster_listeners::ListAddresses;
 pub use credentials::{

@@ -26,7 +26,8 @@ use super::trust::{Trust, no_host};
 use super::{Authority, CertificateOrder, Lifetime, PeerName, provider};
 use crate::lock::Lock;
 use crate::net::Stream;
-use crate::secrets::{ClusterSecrets, SecretsError};
+use crate::secret_file::SecretFileError;
+use crate::secrets::ClusterSecrets;
 
 /// Purpose of the keys from which the authorities are derived.
 const PURPOSE: &str = "authority of processes";
@@ -55,7 +56,7 @@ pub enum PeerTlsError {
     Certificate(#[from] CertificateError),
     /// The shared secret can't be used.
     #[error(transparent)]
-    Secrets(#[from] SecretsError),
+    Secrets(#[from] SecretFileError),
     /// The certificate is for another process.
     #[error("{} is the certificate of {found}, and this is {wanted}: the certificate needs the URI {}", path.display(), wanted.uri())]
     OtherName {

@@ -80,6 +80,8 @@ enum Results {
     /// Without results, an outage begins at this time.
     Expected(Moment),
     Outage,
+    /// The cluster has refused the key. That is no outage, so nobody new is served.
+    Refused,
 }
 
 #[derive(Debug, Default)]
@@ -283,10 +285,26 @@ impl Session {
         }
     }
 
+    /// Serves nobody new until [`Self::accept_key`].
+    pub(super) fn refuse_key(&mut self) {
+        self.results = Results::Refused;
+    }
+
+    pub(super) fn accept_key(&mut self, now: Moment) {
+        if self.results != Results::Refused {
+            return;
+        }
+
+        self.results = Results::Arrived;
+        if !self.unsent.is_empty() {
+            self.expect_results(now);
+        }
+    }
+
     pub(super) fn outage_at(&self) -> Option<Moment> {
         match self.results {
             Results::Expected(at) => Some(at),
-            Results::Arrived | Results::Outage => None,
+            Results::Arrived | Results::Outage | Results::Refused => None,
         }
     }
 

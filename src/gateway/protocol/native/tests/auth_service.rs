@@ -35,7 +35,10 @@ async fn ask(
 
 #[tokio::test]
 async fn the_service_receives_the_credentials_and_answers_with_claims() {
-    let (bench, mut service) = with_service(|_| {}).await;
+    let listed = Some(vec![switchboard_api::pattern::Pattern::new(
+        "https://a.example",
+    )]);
+    let (bench, mut service) = with_service(|settings| settings.origins = listed).await;
     let headers = "Authorization: Bearer opaque\r\nCookie: session=1\r\nOrigin: https://a.example\r\nUser-Agent: tests\r\n";
     let claims = json!({ "user": "alice", "device": "tv", "topics": ["news"], "subscribe": ["room:*"], "max": 1 });
     let target = "/ws?user=claimed&device=web&topics=room:1";

@@ -6,7 +6,7 @@ use switchboard_directory::Revocation;
 use switchboard_wire::watch::Revocations;
 
 use super::*;
-use crate::tokens::tests::keys::{SECRET, settings, token};
+use crate::tokens::tests::keys::{SECRET, claims, p256, settings, token};
 use crate::tokens::{JwksLocation, JwksSource, KeySet, Minter};
 
 /// Starts a gateway that accepts tokens.
@@ -104,7 +104,7 @@ async fn a_bad_token_is_refused_with_the_reason_and_without_the_token() {
             "{head}{body}"
         );
     }
-    let long = "x".repeat(9000);
+    let long = "x".repeat((16 << 10) + 1);
     for (connect, why) in [
         (
             json!({ "type": "connect", "user": "alice" }),
@@ -137,6 +137,12 @@ async fn a_bad_token_is_refused_with_the_reason_and_without_the_token() {
     bench.held(0).await;
 }
 
+/// Token that only a key set can check.
+fn of_provider() -> String {
+    let minter = Minter::private_pem(p256(1).private_pem.as_bytes(), None).unwrap();
+    minter.mint(&claims(&json!({ "sub": "alice" })))
+}
+
 #[tokio::test]
 async fn without_keys_to_check_a_token_with_the_client_is_asked_to_come_back() {
     let bench = with_tokens(|gateway| {
@@ -152,7 +158,7 @@ async fn without_keys_to_check_a_token_with_the_client_is_asked_to_come_back() {
         });
     })
     .await;
-    let token = token(&json!({ "sub": "alice" }));
+    let token = of_provider();
     let (_, head) = RawClient::ask(bench.address, &format!("/ws?token={token}"), "").await;
     assert!(
         head.starts_with("HTTP/1.1 503 ") && head.to_ascii_lowercase().contains("retry-after"),
@@ -279,8 +285,7 @@ async fn a_drain_does_not_wait_for_clients_that_wait_for_keys() {
     )
     .await;
     client.expect("welcome").await;
-    let other = Minter::secret(b"another secret that is long enough", None).unwrap();
-    let unknown = other.mint(json!({ "sub": "alice" }).as_object().unwrap());
+    let unknown = of_provider();
     client.say(r#"{"type":"what","id":1}"#).await;
     client
         .say(&json!({ "type": "refresh", "id": 2, "token": unknown }).to_string())

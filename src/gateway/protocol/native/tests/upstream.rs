@@ -91,7 +91,7 @@ async fn with_upstream(change: impl FnOnce(&mut Settings)) -> (Bench, Service) {
     let service = Service::start().await;
     let bench = Bench::start(|settings| {
         settings.upstream.url = Some(service.url.clone());
-        settings.upstream.signer = Some(Signer::new("hush").unwrap().into());
+        settings.upstream.signer = Signer::new("hush").unwrap().into();
         change(settings);
     })
     .await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use switchboard_api::pusher::cache;
-use switchboard_api::pusher::names::{USER_CHANNEL, is_cache};
+use switchboard_api::pusher::names::{USER_CHANNEL, is_cache, is_public};
 use switchboard_deadline::Deadline;
 use switchboard_directory::AppEvent;
 use switchboard_directory::scope::{self, Membership};
@@ -102,6 +102,13 @@ impl Channels {
             .iter()
             .filter_map(|channel| Membership::of(channel.membership.as_deref()?))
             .any(|member| member.user == user)
+    }
+
+    /// Whether the application has signed one of the subscriptions.
+    pub(super) fn has_private(&self) -> bool {
+        self.sorted
+            .iter()
+            .any(|channel| !is_public(scope::bare(&channel.topic)))
     }
 
     pub(super) fn waiting_bytes(&self) -> usize {

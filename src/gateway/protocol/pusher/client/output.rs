@@ -1,7 +1,13 @@
 //! Pushes and notices on their way from the outboxes of a client into its socket.
 
+use std::sync::LazyLock;
+
+use switchboard_api::KeyPolicy;
+use switchboard_api::pusher::names::is_public;
 use switchboard_directory::scope;
+use switchboard_runtime::net::LogThrottle;
 use switchboard_wire::close::CloseCode;
+use switchboard_wire::delivery::Message;
 
 use super::Client;
 use super::channels::{Channel, Phase};
@@ -13,6 +19,9 @@ use crate::connection::reply::{Notice, Reply};
 use crate::driver::{DisconnectCause, Step};
 use crate::protocol::pusher::frames;
 use crate::transport::frames::Frames;
+
+/// Limit for the log lines about pushes that a client may not read.
+static WITHHELD: LazyLock<LogThrottle> = LazyLock::new(LogThrottle::default);
 
 impl Client<'_> {
     /// Adds a push to the frames, or to those of its pending subscription. `None` if the client
@@ -26,6 +35,18 @@ impl Client<'_> {
         let publication = push.publication?;
         let own;
         let message = &publication.message;
+        if !registration.is_alias() && !self.may_read(message, push.tail.is_shared()) {
+            if WITHHELD.is_due() {
+                tracing::warn!(
+                    app = %self.app.id,
+                    channel = topic_of(message),
+                    "a push was kept from a Pusher client that has shown no signature; push to a \
+                     private channel, or trigger a public event through Pusher's API"
+                );
+            }
+            return None;
+        }
+
         let event = if registration.is_alias() {
             // The libraries ignore channels to which a service has subscribed their user, and
             // events to a user who has not signed in.
@@ -64,6 +85,25 @@ impl Client<'_> {
                 out.parts(&[event]);
             }
         })
+    }
+
+    /// Whether the client may get a message. The key of an app is public, so without a signature
+    /// of the application a client gets only what Pusher's API has sent to a public channel.
+    fn may_read(&self, message: &Message, is_shared: bool) -> bool {
+        if message.pusher_origin.is_some() {
+            return true;
+        }
+
+        let is_authorized = match topic_of(message) {
+            Some(channel) => !is_public(channel),
+            // A push to one connection names its receiver.
+            None if !is_shared && message.topic.is_none() => true,
+            None => self.user.is_some() || self.channels.has_private(),
+        };
+        let settings = &self.pusher.driver.peers.settings;
+        let is_open_cluster =
+            settings.api.access.keys == KeyPolicy::Ignored && !settings.asks_who_clients_are();
+        is_authorized || is_open_cluster || self.app.settings.clients_without_token
     }
 
     pub(super) fn add_notice(&mut self, reply: Reply, out: &mut Frames) {
