@@ -149,15 +149,19 @@ impl ApiKey {
         }
     }
 
-    /// Patterns for a stored form: `*` for all names, and none for no name.
-    pub fn full_patterns(stored: &[Arc<str>]) -> Vec<String> {
-        if stored.is_empty() {
-            vec![String::from("*")]
-        } else if fits_nothing(stored) {
-            Vec::new()
-        } else {
-            stored.iter().map(ToString::to_string).collect()
-        }
+    /// Patterns of users and of topics, as a request for this key would name them. A limited key
+    /// has `*` for all names of a kind.
+    pub fn full_patterns(&self) -> [Vec<String>; 2] {
+        let is_limited = !self.users.is_empty() || !self.topics.is_empty();
+        [&self.users, &self.topics].map(|stored| {
+            if stored.is_empty() && is_limited {
+                vec![String::from("*")]
+            } else if fits_nothing(stored) {
+                Vec::new()
+            } else {
+                stored.iter().map(ToString::to_string).collect()
+            }
+        })
     }
 
     /// Whether the key reaches no users or no topics.

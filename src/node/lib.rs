@@ -63,9 +63,9 @@ mod upkeep;
 mod watchdog;
 mod webhook_secrets;
 mod webhooks;
+pub use switchboard_raft::make_private;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
-pub use switchboard_raft::make_private;
 pub use testing::{LoneFilter, LoneNode};
 
 use std::io;

@@ -6,7 +6,7 @@
 //! HKDF-SHA-256.
 //!
 //! Stored texts may be encrypted with a line that an earlier release took for a secret, or that an
-//! operator has commented out. So a line with a comment decrypts, but it encrypts nothing and
+//! operator has commented out or corrected. Such a line decrypts, but it encrypts nothing and
 //! authenticates nobody.
 
 use std::fmt;
@@ -46,7 +46,7 @@ pub struct ClusterSecrets {
 struct SecretLines {
     secrets: Vec<String>,
     /// Texts that only decrypt.
-    comments: Vec<String>,
+    former: Vec<String>,
 }
 
 impl fmt::Debug for ClusterSecrets {
@@ -134,7 +134,7 @@ impl ClusterSecrets {
         let (nonce, encrypted) = bytes.split_first_chunk::<{ aead::NONCE_LEN }>()?;
 
         let lines = self.lines();
-        let secrets = lines.secrets.iter().chain(&lines.comments);
+        let secrets = lines.secrets.iter().chain(&lines.former);
         secrets.enumerate().find_map(|(position, secret)| {
             let mut text = encrypted.to_vec();
             let nonce = aead::Nonce::assume_unique_for_key(*nonce);
@@ -198,8 +198,12 @@ fn read(files: &[SecretFile]) -> Result<Arc<SecretLines>, SecretFileError> {
     let mut lines = SecretLines::default();
     for file in files {
         let text = read_text(file.path())?;
-        lines.secrets.extend(file.parse(&text)?);
-        lines.comments.extend(former_secrets(&text));
+        let secrets = file.parse(&text)?;
+        lines.former.extend(commented(&text));
+        lines
+            .former
+            .extend(secrets.iter().flat_map(|secret| uncorrected(secret)));
+        lines.secrets.extend(secrets);
     }
 
     if lines.secrets.is_empty() {
@@ -212,7 +216,7 @@ fn read(files: &[SecretFile]) -> Result<Arc<SecretLines>, SecretFileError> {
 }
 
 /// Lines with a comment, each as it is and without a leading `#`.
-fn former_secrets(text: &str) -> impl Iterator<Item = String> {
+fn commented(text: &str) -> impl Iterator<Item = String> {
     let lines = text
         .lines()
         .map(str::trim)
@@ -222,6 +226,15 @@ fn former_secrets(text: &str) -> impl Iterator<Item = String> {
         .flatten()
         .filter(|line| line.len() >= SECRET_BYTES_MIN)
         .map(str::to_owned)
+}
+
+/// Lines that an error has made the operator turn into this secret.
+fn uncorrected(secret: &str) -> [String; 3] {
+    [
+        format!("#{secret}"),
+        format!("\"{secret}\""),
+        format!("'{secret}'"),
+    ]
 }
 
 fn derive(secret: &str, purpose: &str) -> DerivedKey {
@@ -321,6 +334,22 @@ mod tests {
                     is_current: false
                 })
             );
+        }
+    }
+
+    #[test]
+    fn a_corrected_line_still_opens_what_was_sealed_with_it() {
+        for line in [format!("#{FIRST}"), format!("\"{FIRST}\"")] {
+            let lines = SecretLines {
+                secrets: vec![line],
+                ..SecretLines::default()
+            };
+            let released = ClusterSecrets {
+                files: Vec::new(),
+                lines: Lock::new(Arc::new(lines)),
+            };
+            let opened = secrets(&file(FIRST)).open("apps", &released.seal("apps", "hush"));
+            assert_eq!(opened.unwrap().text, "hush");
         }
     }
 

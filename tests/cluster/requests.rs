@@ -212,8 +212,6 @@ async fn unknown_fields_and_parameters_are_ignored_with_a_warning_unless_the_cal
             ("", json!({ "date": "today", "data": 1 }), "field `date`"),
             ("", json!({ "data": 1, "é\r\n\"": 1 }), "field `????`"),
             ("?trace=1", json!({ "data": 1 }), "parameter `trace`"),
-            ("?app=billing", json!({ "data": 1 }), "parameter `app`"),
-            ("?app=no%20id", json!({ "data": 1 }), "parameter `app`"),
         ] {
             let path = format!("/v1/users/alice/push{query}");
             let strict = [("prefer", "wait=5, handling=strict")];

@@ -162,7 +162,7 @@ export async function pausedSocket(trial) {
   await witness.succeed('join', { topic });
   const event = trial.name('published');
   publisher.publish(topic, event, '7', { volatile: true });
-  await witness.until(`gets ${event}`, () => witness.find('push', event));
+  await witness.until(`gets ${event}`, () => witness.find('published', event));
   await assertLost(witness);
 
   await cluster.heal();

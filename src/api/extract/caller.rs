@@ -185,8 +185,8 @@ impl Caller {
 
         let mut limits = Vec::new();
         if let Some(key) = &self.key {
-            for (kind, patterns) in [("users", &key.users), ("topics", &key.topics)] {
-                limits.push(match &*ApiKey::full_patterns(patterns) {
+            for (kind, patterns) in ["users", "topics"].into_iter().zip(key.full_patterns()) {
+                limits.push(match &*patterns {
                     [] => format!("no {kind}"),
                     patterns => format!("{kind} {}", patterns.join(", ")),
                 });

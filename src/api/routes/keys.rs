@@ -135,9 +135,7 @@ fn key(body: &KeyBody, hash: KeyHash, now_ms: u64) -> Result<ApiKey, Error> {
 
     let mut users = Vec::new();
     let mut topics = Vec::new();
-    let is_silent = body.users.is_empty() && body.topics.is_empty();
-    let names_all = body.users == ["*"] && body.topics == ["*"];
-    if !is_silent && !names_all {
+    if !body.users.is_empty() || !body.topics.is_empty() {
         users = ApiKey::stored_patterns(patterns("users", &body.users)?);
         topics = ApiKey::stored_patterns(patterns("topics", &body.topics)?);
     }
@@ -220,11 +218,12 @@ fn end(body: &KeyBody, now_ms: u64) -> Result<Option<u64>, Error> {
 
 pub(crate) fn details(key: &ApiKey) -> InApp<KeyDetails> {
     let (app, name) = scope::split(&key.name);
+    let [users, topics] = key.full_patterns();
     let details = KeyDetails {
         name: name.to_owned(),
         roles: key.roles.iter().map(ToString::to_string).collect(),
-        users: ApiKey::full_patterns(&key.users),
-        topics: ApiKey::full_patterns(&key.topics),
+        users,
+        topics,
         rate_per_second: key.rate_per_s,
         expires: key.until_ms.map(clock::rfc3339),
         created: clock::rfc3339(key.created_ms),

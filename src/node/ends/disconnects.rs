@@ -76,7 +76,7 @@ impl Disconnects {
             return None;
         };
 
-        // Our gateways close a connection for a logout. Others need a kick after it.
+        // A kick follows each logout, but our gateways may have closed the connection by then.
         let follows_logout = || self.logouts.get(user).is_some_and(|made| made > granted);
         let checks_tokens = || {
             let live = directory.session(id.epoch);

@@ -151,9 +151,9 @@ fn show(
         "used by servers",
     ];
     let mut table = output.table(&columns, &[]);
-    let all = |patterns: &[String]| match patterns {
+    let shown = |patterns: &[String], of_other_kind: &[String]| match patterns {
+        [] if of_other_kind.is_empty() => String::from("all"),
         [] => String::from("none"),
-        [only] if only == "*" => String::from("all"),
         _ => patterns.join(","),
     };
 
@@ -161,8 +161,8 @@ fn show(
         let rate = Some(key.rate_per_second)
             .filter(|rate| *rate > 0)
             .map(|rate| format!("{rate}/s"));
-        let users = all(&key.users);
-        let topics = all(&key.topics);
+        let users = shown(&key.users, &key.topics);
+        let topics = shown(&key.topics, &key.users);
         let roles = key.roles.join(",");
         let name = in_app(app.as_deref(), &key.name);
         let used_by = match usage.of_key(&name) {
@@ -241,7 +241,7 @@ fn is_last_admin(name: &str, keys: &Answer) -> bool {
             .as_deref()
             .and_then(clock::wall_ms_of)
             .is_some_and(|ms| ms <= clock::wall_ms());
-        let is_unlimited = app.is_none() && key.users == ["*"] && key.topics == ["*"];
+        let is_unlimited = app.is_none() && key.users.is_empty() && key.topics.is_empty();
         is_unlimited && !has_ended && key.roles.iter().any(|role| role == "admin")
     };
 

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use switchboard_api::pattern::Pattern;
 use switchboard_gateway::{GoimSettings, Policy, Settings};
 use switchboard_node as node;
 use switchboard_peer::lease;
@@ -158,7 +159,11 @@ impl DevArgs {
         self.check()?;
 
         let tokens = self.tokens.settings().await?;
-        let origins = self.tokens.origins()?;
+        // Pages in development come from any port, also with cookies.
+        let origins = self
+            .tokens
+            .origins()?
+            .or_else(|| Some(vec![Pattern::new("*")]));
         let upstream = self.upstream.settings(tokens.is_some())?;
 
         let (mut clients, peers) = self.client_limits.limits(&self.service_limits)?;

@@ -7,7 +7,7 @@ use clap::Args;
 use switchboard_api::pattern::Pattern;
 use switchboard_gateway::tokens::{JwksLocation, JwksSource, KeyError, KeySet, Secret, Settings};
 use switchboard_runtime::file_changes::Reloadable;
-use switchboard_runtime::net::http::check_url;
+use switchboard_runtime::net::http::{check_url, without_secrets};
 use switchboard_runtime::net::read_text;
 use switchboard_runtime::secret_file::SecretFile;
 
@@ -226,7 +226,7 @@ impl TokenArgs {
 
     /// Advice for settings that are valid, but probably not intended.
     pub fn advice(&self) -> Option<String> {
-        let url = self.client_token_jwks_url.as_ref()?;
+        let url = without_secrets(self.client_token_jwks_url.as_ref()?);
         if !self.client_token_audience.is_empty() {
             return None;
         }

@@ -23,11 +23,11 @@ export function can(role) {
 }
 
 /** @param {string[]} patterns */
-export const isAll = (patterns) => patterns.length === 1 && patterns[0] === '*';
+const isAll = (patterns) => patterns.length === 1 && patterns[0] === '*';
 
 /** Whether the key reaches all users and topics. */
 export function reachesAll() {
-  return access.key === null || (isAll(access.key.users) && isAll(access.key.topics));
+  return access.key === null || access.key.users.length + access.key.topics.length === 0;
 }
 
 /** Whether the key may see what all apps share. */

@@ -33,7 +33,7 @@ export interface components {
             events_per_second: number;
             fixed: boolean;
             id: string;
-            key: string;
+            key?: string;
             presence_grace_ms: number;
             presence_members_max: number;
             previous_secret_expires?: string;

@@ -34,9 +34,10 @@ pub struct KeyDetails {
     pub name: String,
     /// Roles of the key.
     pub roles: Vec<String>,
-    /// Patterns of users: `*` for all, and an empty list for none.
+    /// Patterns of users. A key without any patterns reaches all users and topics, and any other
+    /// key only what it names.
     pub users: Vec<String>,
-    /// Patterns of topics, in the same form.
+    /// Patterns of topics.
     pub topics: Vec<String>,
     /// Maximum requests per second and process; 0: no limit.
     pub rate_per_second: u32,

@@ -83,7 +83,8 @@ async fn root_leaves_files_that_the_service_can_open_and_a_wrong_owner_is_named(
     assert_eq!(node.run_again().await, 1);
     let log = node.log();
     assert!(
-        log.contains("lock belongs to root") && log.contains(&format!("chown -R nobody {old}")),
+        log.contains(&format!("{old} belongs to root"))
+            && log.contains(&format!("chown -R nobody {old}")),
         "{log}"
     );
     fs::remove_dir_all(&data).unwrap();

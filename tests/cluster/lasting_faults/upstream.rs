@@ -151,7 +151,7 @@ async fn tokens_with_unknown_keys_cost_a_faulty_key_set_little() {
     let token = |id: u64| {
         let parts = [
             json!({ "alg": "EdDSA", "kid": id.to_string() }),
-            json!({ "sub": "alice", "exp": u32::MAX }),
+            json!({ "sub": "alice", "exp": jiff::Timestamp::now().as_second() + 3600 }),
         ];
         let signed = parts
             .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))

@@ -10,8 +10,8 @@ const CHECKSUM: &str = "switchboard_cluster_secrets_checksum";
 
 /// Fixed secrets, because two random ones may have the same checksum.
 const SECRETS: [&str; 2] = [
-    "first 0123456789abcdef0123456789abcdef",
-    "second 0123456789abcdef0123456789abcdef",
+    "first-0123456789abcdef0123456789abcdef",
+    "second-0123456789abcdef0123456789abcdef",
 ];
 
 const APP: PusherApp = PusherApp {

@@ -47,7 +47,12 @@ async fn mint(cluster: &Cluster, user: &str, flags: &[&str]) -> String {
 
 /// Token of a user who has the topic `room:7`, and may publish to all rooms.
 async fn token(cluster: &Cluster, user: &str) -> String {
-    mint(cluster, user, &["--topic=room:7", "--publish=room:*"]).await
+    mint(
+        cluster,
+        user,
+        &["--topic=room:7", "--publish=room:*", "--presence=room:*"],
+    )
+    .await
 }
 
 async fn open(cluster: &Cluster, gateway: &str, query: &str) -> Socket {
@@ -219,8 +224,12 @@ async fn a_message_without_the_right_or_past_a_limit_is_refused_and_the_connecti
 
     // The rights of a newer token replace the old ones.
     for (socket, flags, answer) in [
-        (&mut reader, &["--publish=room:{user}"][..], "ok"),
-        (&mut alice, &[], "error"),
+        (
+            &mut reader,
+            &["--topic=room:7", "--publish=room:{user}"][..],
+            "ok",
+        ),
+        (&mut alice, &["--topic=room:7"], "error"),
     ] {
         let user = socket.greeting["user"].as_str().unwrap().to_owned();
         socket

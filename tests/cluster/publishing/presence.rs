@@ -55,6 +55,7 @@ async fn a_status_and_a_newer_token_change_the_entry_of_a_live_connection() {
             "ann",
             &[
                 "--topic=room:7",
+                "--presence=room:7",
                 "--claims",
                 &json!({ "meta": { "avatar": avatar } }).to_string(),
             ],

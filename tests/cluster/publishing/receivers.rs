@@ -98,12 +98,12 @@ async fn a_message_stays_in_its_app_where_pusher_clients_get_a_client_event() {
         PusherSocket::connect(address, APP).await.ok()
     })
     .await;
-    pusher.subscribe("room", None).await.unwrap();
+    pusher.subscribe("private-room", None).await.unwrap();
     let of_app = mint(
         &cluster,
         "alice",
         &[
-            "--topic=room",
+            "--topic=private-room",
             "--publish=*",
             "--claims",
             r#"{"app":"shop"}"#,
@@ -117,7 +117,7 @@ async fn a_message_stays_in_its_app_where_pusher_clients_get_a_client_event() {
     let mut outside = open(
         &cluster,
         "gw-2",
-        &mint(&cluster, "bob", &["--topic=room"]).await,
+        &mint(&cluster, "bob", &["--topic=private-room"]).await,
     )
     .await;
     for (event, shown) in [
@@ -126,7 +126,7 @@ async fn a_message_stays_in_its_app_where_pusher_clients_get_a_client_event() {
     ] {
         alice
             .send(
-                json!({ "type": "publish", "id": 1, "topic": "room", "event": event, "data": [1] }),
+                json!({ "type": "publish", "id": 1, "topic": "private-room", "event": event, "data": [1] }),
             )
             .await;
         alice.frame("ok").await;
@@ -135,19 +135,19 @@ async fn a_message_stays_in_its_app_where_pusher_clients_get_a_client_event() {
         };
         assert_eq!(
             frame,
-            json!({ "event": shown, "channel": "room", "data": [1], "user_id": "alice" })
+            json!({ "event": shown, "channel": "private-room", "data": [1], "user_id": "alice" })
         );
         let push = tab.frame("push").await;
         assert_eq!(
             json!([push["topic"], push["event"], push["from"]["user"]]),
-            json!(["room", event, "alice"])
+            json!(["private-room", event, "alice"])
         );
     }
     cluster
         .http
         .post(
             &cluster.node(1).api(),
-            "/v1/topics/room/push",
+            "/v1/topics/private-room/push",
             json!({ "data": "first" }),
         )
         .await;

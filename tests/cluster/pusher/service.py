@@ -13,7 +13,7 @@ ROOM = "presence-room"
 
 cluster = json.loads(os.environ["CLUSTER"])
 api = cluster["nodes"][0]["api"]
-with urlopen(f"http://{api}/v1/apps", b"{}") as answer:
+with urlopen(f"http://{api}/v1/apps", b'{"pusher":true}') as answer:
     app = json.load(answer)
 host, port = api.split(":")
 service = Pusher(app["id"], app["key"], app["secret"], host=host, port=int(port), ssl=False, timeout=30)

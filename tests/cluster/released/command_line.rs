@@ -6,7 +6,11 @@ use super::{Program, assert_none};
 use crate::harness::Cluster;
 
 /// Commands, and entries of [`promises`], whose end the changelog announces.
-const ANNOUNCED: [&str; 1] = ["standalone"];
+const ANNOUNCED: [&str; 3] = [
+    "standalone",
+    "directory --open-routes default health metrics",
+    "gateway --open-routes default health metrics",
+];
 
 /// Names of the commands in a help text, below one heading or several.
 fn commands(help: &str) -> Vec<&str> {

@@ -214,7 +214,9 @@ async fn members_stay_within_their_app_and_the_reach_of_a_key() {
         created.body["key"].as_str().unwrap().to_owned()
     };
     let server = key(json!({ "name": "server", "roles": ["gateway"] })).await;
-    let reader = key(json!({ "name": "reader", "roles": ["read"], "topics": ["room:2"] })).await;
+    let reader =
+        key(json!({ "name": "reader", "roles": ["read"], "users": ["*"], "topics": ["room:2"] }))
+            .await;
 
     let mut stream = Stream::try_open(api, Some(&server)).await.unwrap();
     let (_, attached) = stream.attach("own", 1, None).await;

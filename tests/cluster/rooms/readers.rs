@@ -3,7 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use switchboard_client::{ChangeKind, Client, ErrorCode, WatchItem};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
@@ -168,9 +168,8 @@ async fn a_webhook_keeps_the_order_of_a_topic_across_refusals_and_leaders() {
 }
 
 /// Creates a reading key of the default app, with one pattern for `users` or `topics`.
-async fn limited_key(cluster: &Cluster, field: &str, pattern: &str) -> Http {
-    let mut key = json!({ "name": field, "roles": ["read"] });
-    key[field] = Value::from(vec![pattern]);
+async fn limited_key(cluster: &Cluster, users: &str, topics: &str) -> Http {
+    let key = json!({ "name": users, "roles": ["read"], "users": [users], "topics": [topics] });
     let api = cluster.node(1).api();
     let created = cluster.http.post(&api, "/v1/keys", key).await;
     assert_eq!(created.status, 201, "{}", created.body);
@@ -185,15 +184,14 @@ async fn a_watch_shows_only_the_members_that_its_app_and_key_reach() {
     let cluster = Cluster::start_secured(1, 1).await;
     let api = cluster.gateway("gw-1").api();
     let shop = create_app(&cluster, "shop").await;
-    let of_rooms = limited_key(&cluster, "topics", "room:*").await;
-    let of_ann = limited_key(&cluster, "users", "ann").await;
+    let of_rooms = limited_key(&cluster, "*", "room:*").await;
+    let of_ann = limited_key(&cluster, "ann", "*").await;
 
     for (http, query, status) in [
         (&of_rooms, "", "403"),
         (&of_rooms, "&topic=r*", "403"),
         (&of_rooms, "&user=ann", "403"),
         (&of_rooms, "&prefix=a&topic=hall", "403"),
-        (&of_ann, "&topic=room:7", "403"),
         (&of_ann, "&topic=room:7&user=bob", "403"),
         (&cluster.http, "&topic=%1Fshop%1Froom:7", "400"),
     ] {

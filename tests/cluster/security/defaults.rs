@@ -356,7 +356,7 @@ async fn a_key_reaches_only_the_kinds_that_it_names_and_the_list_shows_both() {
             json!([["acme:*"], ["*"]]),
             200,
         ),
-        ("all", json!({}), json!([["*"], ["*"]]), 200),
+        ("all", json!({}), json!([[], []]), 200),
     ] {
         body["name"] = json!(name);
         body["roles"] = json!(["control"]);

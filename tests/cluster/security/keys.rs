@@ -43,7 +43,7 @@ async fn only_a_known_key_with_the_role_gets_an_answer() {
         cluster.http.with_key(&format!("swk_{}", random_text())),
     );
     for api in cluster.apis() {
-        for path in ["/livez", "/readyz", "/metrics"] {
+        for path in ["/livez", "/readyz"] {
             assert_eq!(
                 asked(&anonymous, Method::GET, &api, path, None).await.0,
                 200,

@@ -74,11 +74,7 @@ impl Cluster {
             &random_text(),
         );
         cluster.set_file("SWITCHBOARD_FIRST_KEY_FILE", "first-key", &key);
-        cluster.set_file(
-            "SWITCHBOARD_UPSTREAM_SECRET_FILE",
-            "upstream-secret",
-            "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw",
-        );
+
         cluster.http = cluster.http.with_key(&key);
         cluster
     }

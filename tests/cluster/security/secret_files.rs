@@ -51,7 +51,7 @@ async fn a_comment_is_no_cluster_secret() {
     let variable = ("SWITCHBOARD_CLUSTER_SECRET_FILE", file.to_str().unwrap());
     let refused = verb(&words, &[variable]).await;
     assert!(
-        refused.code != 0 && refused.err.contains("a comment is none"),
+        refused.code != 0 && refused.err.contains("has only comments"),
         "{refused:?}"
     );
 }

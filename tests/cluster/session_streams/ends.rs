@@ -224,13 +224,15 @@ async fn the_users_of_a_server_that_names_no_reasons_end_with_the_true_ones() {
     let mut chat = Stream::start(&cluster, "gw-1", "chat").await;
     chat.register(&ends.map(|(user, _)| user), &[]).await;
 
-    // A logout alone closes no connection of a server.
-    post(&cluster, "/v1/users/left/logout").await;
     let logout = post(&cluster, "/v1/users/logged_out/logout").await;
-    for user in ["kicked", "logged_out"] {
-        let path = format!("/v1/users/{user}/disconnect");
-        send(&cluster, Method::POST, &path, json!({ "timeout_ms": 0 })).await;
-    }
+    let at_once = json!({ "timeout_ms": 0 });
+    send(
+        &cluster,
+        Method::POST,
+        "/v1/users/kicked/disconnect",
+        at_once,
+    )
+    .await;
     let ban = json!({ "reason": "spam", "timeout_ms": 0 });
     send(&cluster, Method::PUT, "/v1/bans/banned", ban).await;
     let newer =

@@ -1,5 +1,5 @@
 /** Keys of services. */
-import { current, isAll, keyPolicy } from '../access.js';
+import { current, keyPolicy } from '../access.js';
 import { cached, change, path } from '../api.js';
 import { confirm } from '../confirm.js';
 import { checkbox, field, h, name, plain } from '../dom.js';
@@ -157,7 +157,7 @@ function cutOff(key, list) {
 
 /** @param {Key} key */
 function reaches(key) {
-  if (isAll(key.users) && isAll(key.topics)) {
+  if (key.users.length + key.topics.length === 0) {
     return 'everybody';
   }
 

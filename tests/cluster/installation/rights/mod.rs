@@ -80,7 +80,8 @@ impl Installation {
     async fn assert_victim_undisturbed(&mut self) {
         for target in ["users/boss", "topics/board"] {
             let request = format!("POST /v1/{target}/push");
-            self.change(&request, json!({ "data": MARK })).await;
+            self.change(&request, json!({ "data": MARK, "store": true }))
+                .await;
             assert_eq!(self.victim.next().await.unwrap()["data"], MARK, "{target}");
         }
 
