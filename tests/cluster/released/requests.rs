@@ -84,7 +84,7 @@ GET /v1/apps/shop
 GET /v1/apps
 GET /v1/users/alice?app=shop
 DELETE /v1/apps/shop
-POST /v1/apps {"id":"stays"}
+POST /v1/apps {"id":"stays","key":"stays"}
 GET /v1/audit?limit=1&user=mallory
 POST /goim/push/mids?operation=1000&mids=1 {}
 GET /goim/online/total

@@ -113,7 +113,11 @@ pub async fn read(http: &Http, api: &str) -> Value {
 /// Asserts that a node shows all that a release has shown.
 pub async fn assert_kept(what: &str, released: &Value, http: &Http, api: &str) {
     let same = |field: &str, released: &Value, today: &Value| {
-        released == today || VOLATILE.contains(&field)
+        // The list of keys spells out what a release has granted by silence.
+        let is_spelled_out = ["users", "topics"].contains(&field)
+            && *released == json!([])
+            && *today == json!(["*"]);
+        released == today || is_spelled_out || VOLATILE.contains(&field)
     };
     let mut today = read(http, api).await;
     today["rules"] = http.get(api, "/v1/message-rules").await.body["rules"].take();

@@ -462,7 +462,7 @@ async fn the_key_of_a_profile_goes_only_to_its_addresses() {
 }
 
 #[test]
-fn a_command_sends_no_key_to_a_public_address_in_plain_http() {
+fn no_key_or_password_travels_to_a_public_address_in_plain_http() {
     let (Some(unshare), Some(ip)) = (installed("unshare"), installed("ip")) else {
         return;
     };
@@ -478,11 +478,18 @@ fn a_command_sends_no_key_to_a_public_address_in_plain_http() {
         return skip_unsupported("no network namespace");
     }
 
-    for (key, said) in [(&["--key", "hush"][..], "in plain HTTP"), (&[], "refused")] {
-        let done = isolated(&[&[PROGRAM, "keys", "--api", "http://192.0.2.1:8100"], key].concat());
-        let err = String::from_utf8_lossy(&done.stderr);
-        assert!(
-            err.contains(said) && err.contains("plain HTTP") != key.is_empty(),
+    for line in [
+        "keys --api http://192.0.2.1:8100 --key hush",
+        "keys --api http://192.0.2.1:8100",
+        "token verify a.b.c --jwks-url http://user:hush@192.0.2.1:8100/",
+        "token verify a.b.c --jwks-url http://192.0.2.1:8100/",
+    ] {
+        let words: Vec<&str> = [PROGRAM].into_iter().chain(line.split(' ')).collect();
+        let err = String::from_utf8(isolated(&words).stderr).unwrap();
+        assert!(err.contains("refused") && !err.contains("hush"), "{err}");
+        assert_eq!(
+            err.contains("in plain HTTP"),
+            line.contains("hush"),
             "{err}"
         );
     }

@@ -243,7 +243,8 @@ async fn a_cookie_is_enough_for_an_authorization_service() {
         JoinSet::new(),
     );
     service.spawn(async move { axum::serve(listener, Router::new().fallback(admit)).await });
-    let cluster = start(&["--connect-url", &url]).await;
+    let origins = "--client-allowed-origins=https://app.example";
+    let cluster = start(&["--connect-url", &url, origins]).await;
     let open = async |headers| {
         Events::open_with(cluster.gateway("gw-1").address("clients"), "", headers).await
     };

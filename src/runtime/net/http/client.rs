@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::header::USER_AGENT;
+use axum::http::uri::Scheme;
 use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri};
 use bytes::{Buf, Bytes, BytesMut};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
@@ -38,10 +39,15 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// Maximum length of a line in a streamed answer, in bytes.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
-/// Pooled HTTP client. Clones share the pool. Certificates of `https` servers are always checked.
+/// Pooled HTTP client. Clones share the pool. Certificates of `https` servers are always checked,
+/// and the credentials of a URL never travel in plain HTTP to a public address.
 #[derive(Clone)]
 pub struct Client {
     pool: Pool<Connector, Full<Bytes>>,
+    /// Connections for secrets in plain HTTP.
+    private_pool: Pool<Connector, Full<Bytes>>,
+    /// Whether every request has secrets.
+    is_confidential: bool,
     connector: Connector,
     answer_bytes_max: usize,
     attempts: Option<PeerAttempts>,
@@ -197,7 +203,10 @@ impl Client {
     /// Creates a client for requests with keys, tokens or cookies. It sends nothing in plain HTTP
     /// to a public address.
     pub fn confidential() -> Self {
-        Self::with_tls(Tls::of_process(), Dialer::Confidential)
+        Self {
+            is_confidential: true,
+            ..Self::new()
+        }
     }
 
     /// Creates a client for URLs that callers name. It connects only where the rule allows, and
@@ -220,9 +229,10 @@ impl Client {
 
     pub(super) fn with_tls(tls: Arc<Tls>, dialer: Dialer) -> Self {
         let connector = Connector::new(tls, dialer);
-        let pool = pool(&connector, false);
         Self {
-            pool,
+            pool: pool(&connector, false),
+            private_pool: pool(&connector.private(), false),
+            is_confidential: false,
             connector,
             answer_bytes_max: ANSWER_BYTES_MAX,
             attempts: None,
@@ -236,6 +246,7 @@ impl Client {
     pub fn title_case_headers(self) -> Self {
         Self {
             pool: pool(&self.connector, true),
+            private_pool: pool(&self.connector.private(), true),
             ..self
         }
     }
@@ -378,6 +389,12 @@ impl Client {
         };
 
         let (uri, mut credentials) = credentials::take(parse(&plain)?);
+        let has_secret = self.is_confidential || credentials::has_secret(&credentials);
+        let pool = if has_secret && uri.scheme() == Some(&Scheme::HTTP) {
+            &self.private_pool
+        } else {
+            &self.pool
+        };
         credentials::sign(&mut credentials, &body);
         let address = address_of(&uri);
 
@@ -397,7 +414,7 @@ impl Client {
             .or_insert(OWN_USER_AGENT);
 
         let exchange = async {
-            match deadline.limit(self.pool.request(request)).await {
+            match deadline.limit(pool.request(request)).await {
                 Ok(Ok(answer)) => Ok(answer),
                 Ok(Err(error)) => Err(classify(&error, address.clone())),
                 Err(_) => Err(ClientError::Timeout {

@@ -50,6 +50,11 @@ pub(super) fn sign(headers: &mut HeaderMap, body: &[u8]) {
     headers.extend(Signer::with(&keys).sign(&id, clock::wall_ms() / 1000, body));
 }
 
+/// Whether a request would carry one of the headers of a URL.
+pub(super) fn has_secret(headers: &HeaderMap) -> bool {
+    headers.keys().any(|name| name != SIGNING_KEYS)
+}
+
 /// Whether the plain credentials of a URL list this header.
 pub(super) fn has_header(url: &str, name: &str) -> bool {
     split(url)

@@ -14,11 +14,13 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::http::Uri;
+use axum::http::uri::Scheme;
 use ipnet::IpNet;
 use switchboard_deadline::Deadline;
 
 use super::addresses::{ResolveFn, address_of, is_public, resolve, translated};
 use super::cluster_listeners::{ClusterListeners, ListAddresses};
+use super::credentials;
 use super::dialer::connect_to_first;
 use crate::net::{self, LogThrottle, Stream};
 
@@ -247,10 +249,17 @@ impl Destinations {
         };
 
         let address = address_of(&uri);
-        match address.parse() {
-            Ok(address) => self.check(host_of(&uri), address).await,
-            Err(_) => self.check_name(host_of(&uri)),
+        let Ok(address) = address.parse::<SocketAddr>() else {
+            return self.check_name(host_of(&uri));
+        };
+        self.check(host_of(&uri), address).await?;
+
+        let (uri, headers) = credentials::take(uri);
+        let is_exposed = uri.scheme() == Some(&Scheme::HTTP) && is_public(address.ip());
+        if is_exposed && credentials::has_secret(&headers) {
+            return Err(ForbiddenDestination::Unencrypted(address.ip()));
         }
+        Ok(())
     }
 
     /// Checks a host name. Without an allowed network, only allowed names can lead anywhere.
@@ -340,7 +349,7 @@ impl Destinations {
     }
 
     /// Resolves `host:port` to the addresses that the rule allows.
-    async fn allowed_addresses(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
+    pub(super) async fn allowed_addresses(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let mut allowed = Vec::new();
         let mut refusal = None;
@@ -531,6 +540,10 @@ mod tests {
             (&[], "https://[fe80::1]/", true),
             (&[], "http://[::ffff:169.254.169.254]:80/", true),
             (&[], "http://127.0.0.1:9000/", false),
+            (&[], "http://user:password@192.0.2.1/", true),
+            (&[], "https://user:password@192.0.2.1/", false),
+            (&[], "http://user:password@10.0.0.1/", false),
+            (&[], "http://192.0.2.1/", false),
             (&[], "http://no-such-name.invalid/", false),
             (&["hooks.example.com"], "https://hooks.example.com/", false),
             (&["hooks.example.com"], "https://other.example.com/", true),

@@ -32,8 +32,8 @@ pub type DialFn = Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<net::Strea
 pub(super) enum Dialer {
     /// To any address.
     Direct,
-    /// To any address with TLS, and without TLS only to addresses that are not public.
-    Confidential,
+    /// Only to addresses that are not public, and that the rule allows if there is one.
+    Private(Option<Arc<Destinations>>),
     /// Only where the rule allows.
     Limited(Arc<Destinations>),
     /// With a function.
@@ -47,6 +47,15 @@ impl fmt::Debug for Dialer {
 }
 
 impl Dialer {
+    /// The same dialer without public addresses.
+    pub(super) fn private(&self) -> Self {
+        match self {
+            Self::Direct => Self::Private(None),
+            Self::Limited(destinations) => Self::Private(Some(Arc::clone(destinations))),
+            Self::Private(_) | Self::Custom(_) => self.clone(),
+        }
+    }
+
     async fn connect(&self, uri: &Uri) -> io::Result<net::Stream> {
         let proxy = match (self, &*PROXY) {
             (Self::Custom(_), _) | (_, None) => None,
@@ -69,10 +78,8 @@ impl Dialer {
         }
 
         match self {
-            Self::Confidential if uri.scheme() != Some(&Scheme::HTTPS) => {
-                connect_privately(address).await
-            }
-            Self::Direct | Self::Confidential => net::connect(&address).await,
+            Self::Direct => net::connect(&address).await,
+            Self::Private(rule) => connect_privately(address, rule.as_deref()).await,
             Self::Limited(destinations) => destinations.connect(&address).await,
             Self::Custom(dial) => dial(address).await,
         }
@@ -80,9 +87,15 @@ impl Dialer {
 }
 
 /// Connects to one of the addresses of `host:port` that are not public.
-async fn connect_privately(address: String) -> io::Result<net::Stream> {
+async fn connect_privately(
+    address: String,
+    rule: Option<&Destinations>,
+) -> io::Result<net::Stream> {
     let attempt = async {
-        let found = resolve(address).await?;
+        let found = match rule {
+            Some(rule) => rule.allowed_addresses(&address).await?,
+            None => resolve(address).await?,
+        };
         let (public, private): (Vec<SocketAddr>, Vec<SocketAddr>) =
             found.iter().partition(|found| is_public(found.ip()));
 

@@ -246,6 +246,11 @@ impl Connector {
             tcp: TcpConnector(dialer),
         }
     }
+
+    /// The same connector without public addresses.
+    pub(super) fn private(&self) -> Self {
+        Self::new(Arc::clone(&self.tls), self.tcp.0.private())
+    }
 }
 
 impl tower_service::Service<Uri> for Connector {
