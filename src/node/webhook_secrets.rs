@@ -139,8 +139,8 @@ mod tests {
 
     use super::*;
 
-    const FIRST: &str = "first 0123456789abcdef0123456789abcdef";
-    const SECOND: &str = "second 0123456789abcdef0123456789abcdef";
+    const FIRST: &str = "first-0123456789abcdef0123456789abcdef";
+    const SECOND: &str = "second-0123456789abcdef0123456789abcdef";
 
     fn with(file: &Path, text: &str) -> WebhookSecrets {
         std::fs::write(file, text).unwrap();

@@ -44,8 +44,17 @@ async fn catch_up(cluster: &Cluster) {
     }
 }
 
+/// Secured node with gateways, whose apps may post to the receivers of a test.
+async fn start_for_apps(gateways: u64) -> Cluster {
+    let mut cluster = Cluster::secured(1);
+    cluster.set("SWITCHBOARD_CALLBACK_ALLOW", "127.0.0.0/8");
+    cluster.start_all(&[], gateways).await;
+    cluster.wait_for_key(&cluster.http).await;
+    cluster
+}
+
 async fn start() -> (Cluster, Vec<Tenant>) {
-    let cluster = Cluster::start_secured(1, 1).await;
+    let cluster = start_for_apps(1).await;
     let mut tenants = Vec::new();
     // One id is the beginning of another.
     for app in ["default", "shop", "shop2"] {

@@ -366,25 +366,6 @@ async fn a_key_set_behind_https_is_read_from_whom_a_trusted_authority_vouches_fo
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_expiry_in_milliseconds_is_accepted_with_a_warning() {
-    let (cluster, file) = with_tokens(&[]).await;
-    for (ttl, warns) in [("100years", false), ("4000years", true)] {
-        let token = mint(&cluster, &file, &["--user", "alice", "--expires", ttl]).await;
-        Socket::open(cluster.gateway("gw-1"), &format!("/ws?token={token}"))
-            .await
-            .welcome()
-            .await;
-        assert_eq!(
-            cluster
-                .gateway("gw-1")
-                .log()
-                .contains("`exp` seems to be in milliseconds"),
-            warns
-        );
-    }
-}
-
 /// Token from the command in the manual, for another number of guests.
 async fn guest_token(cluster: &Cluster, file: &str, max: usize) -> String {
     let page = include_str!("../../docs/guides/authentication.md");

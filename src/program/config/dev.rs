@@ -274,6 +274,9 @@ mod tests {
         let read = Line::parse_from(["dev"]).args.gateways().await.unwrap();
         let defaults = Settings {
             clients: read.clients.clone(),
+            // It is open to all clients and pages.
+            anonymous_clients: true,
+            origins: read.origins.clone(),
             ..Settings::default()
         };
         assert_eq!(format!("{read:?}"), format!("{defaults:?}"));

@@ -72,6 +72,21 @@ async fn outcome(socket: &mut Socket, mut frame: Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_needs_a_plausible_expiry() {
+    let cluster = with_tokens().await;
+    let in_days = |days: i64| json!(wall_ms() / 1000 + days * 86_400);
+    for (exp, is_valid) in [
+        (in_days(399), true),
+        (in_days(401), false),
+        (json!(wall_ms()), false),
+        (Value::Null, false),
+    ] {
+        let token = sign(SECRET, json!({ "sub": "a", "exp": exp }));
+        assert_eq!(connect(&cluster, &token).await.is_some(), is_valid, "{exp}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_of_16_kib_passes_in_each_place() {
     let cluster = with_tokens().await;
     let gateway = cluster.gateway("gw-1");

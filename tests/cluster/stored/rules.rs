@@ -180,15 +180,6 @@ async fn every_process_shows_each_change_also_the_300th_and_after_a_restart() {
     }
     assert_eq!(inbox_key(&cluster, 1, "ann").await.unwrap(), key.unwrap());
     cluster.check().await;
-    // The cluster still never had an app, so the parameter selects none.
-    assert_eq!(
-        cluster
-            .http
-            .get(&apis[1], "/v1/users/ann?app=ios")
-            .await
-            .status,
-        200
-    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -185,7 +185,7 @@ async fn check_lists(cluster: &Cluster, owners: &[Owner], default_reader: &Http)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_event_and_every_list_of_an_app_has_only_its_own_names() {
-    let cluster = Cluster::start_secured(1, 2).await;
+    let cluster = super::start_for_apps(2).await;
     let reader = cluster.create_key("reader", &["read", "control"]).await;
     let mut owners = Vec::new();
     for (app, mark) in [

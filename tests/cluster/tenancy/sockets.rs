@@ -149,7 +149,8 @@ async fn a_token_names_its_app() {
         socket
     };
     let (unrelated, of_shop) = (mint("ios").await, mint("shop").await);
-    let mut in_default = open(&unrelated).await;
+    assert_eq!(refusal(gateway, &format!("token={unrelated}")).await, 403);
+    let mut in_default = open(&mint("default").await).await;
     create_app(&cluster, "shop").await;
     assert_eq!(refusal(gateway, &format!("token={unrelated}")).await, 403);
     let mut in_shop = open(&of_shop).await;

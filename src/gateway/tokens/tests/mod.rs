@@ -470,7 +470,7 @@ fn a_little_difference_of_clocks_is_put_up_with() {
     // A client that comes a little late stays until the end of the leeway.
     assert_eq!(ends(seconds as f64 - 3.0), Ok(Some(NOW_MS + 2_000)));
     assert_eq!(ends(seconds as f64 - 5.0), Err(TokenError::Expired));
-    assert_eq!(ends(1e300), Ok(Some(u64::MAX)));
+    assert!(matches!(ends(1e300), Err(TokenError::Claim { .. })));
     assert!(grant(&json!({ "sub": "a", "nbf": seconds + 5, "iat": seconds + 60 })).is_ok());
     let soon = grant(&json!({ "sub": "a", "nbf": seconds + 20 })).unwrap_err();
     assert!(

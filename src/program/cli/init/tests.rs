@@ -47,22 +47,27 @@ fn files(dir: &Path) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn without_hosts_there_are_three_private_secrets_that_stay() {
+fn without_hosts_there_are_five_private_secrets_that_stay() {
     let scratch = tempfile::tempdir().unwrap();
     let [dir, other] = ["new/secrets", "other"].map(|name| scratch.path().join(name));
     let said = init(&dir, "").unwrap();
     let secrets = files(&dir);
     assert!(
-        secrets
-            .keys()
-            .eq(["cluster.secret", "first.key", "token.secret"]),
+        secrets.keys().eq([
+            "cluster.secret",
+            "first.key",
+            "metrics.key",
+            "token.secret",
+            "upstream.secret"
+        ]),
         "{secrets:?}"
     );
     let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
     assert_eq!(mode(&dir), 0o700);
     init(&other, "").unwrap();
     for (name, text) in &secrets {
-        assert_eq!((mode(&dir.join(name)), text.trim().len()), (0o600, 64));
+        assert_eq!(mode(&dir.join(name)), 0o600);
+        assert!(text.trim().len() == 64 || text.starts_with("whsec_"));
         assert_eq!(
             files(scratch.path())
                 .values()
@@ -90,10 +95,16 @@ fn a_host_gets_the_files_of_its_roles_and_no_other_secret() {
     };
     assert_eq!(
         of("a/"),
-        "cluster.secret directory.toml first.key gateway.toml token.secret"
+        "cluster.secret directory.toml first.key gateway.toml metrics.key token.secret upstream.secret"
     );
-    assert_eq!(of("fd00::2/"), "cluster.secret directory.toml first.key");
-    assert_eq!(of("10.0.0.3/"), "cluster.secret gateway.toml token.secret");
+    assert_eq!(
+        of("fd00::2/"),
+        "cluster.secret directory.toml first.key metrics.key"
+    );
+    assert_eq!(
+        of("10.0.0.3/"),
+        "cluster.secret gateway.toml metrics.key token.secret upstream.secret"
+    );
     assert_eq!(files["10.0.0.3/cluster.secret"], files["cluster.secret"]);
     for (file, line) in [
         (
@@ -132,7 +143,14 @@ fn a_host_with_both_roles_gets_one_file_and_one_unit() {
     let files = files(dir.path());
 
     let of_a = files.keys().filter_map(|path| path.strip_prefix("a/"));
-    assert!(of_a.eq(["cluster.secret", "first.key", "serve.toml", "token.secret"]));
+    assert!(of_a.eq([
+        "cluster.secret",
+        "first.key",
+        "metrics.key",
+        "serve.toml",
+        "token.secret",
+        "upstream.secret"
+    ]));
     for (file, part) in [
         ("a/serve.toml", r#"nodes = ["a:7200", "b:7200", "c:7201"]"#),
         ("c/serve-7201.toml", r#"listen_clients = "0.0.0.0:8001""#),
@@ -251,7 +269,7 @@ fn a_run_that_could_split_a_cluster_is_refused_and_writes_nothing() {
         &format!("{grown} --from {}", dir.display()),
         "not the --data-dir of `switchboard serve`",
     );
-    fs::write(dir.join("x/token.secret"), "another").unwrap();
+    fs::write(dir.join("x/token.secret"), "another".repeat(5)).unwrap();
     refuses(grown, "x/token.secret differ");
     fs::write(dir.join("x/token.secret"), "\n").unwrap();
     refuses(grown, "x/token.secret holds no secret");

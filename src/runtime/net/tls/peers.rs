@@ -494,8 +494,8 @@ mod tests {
     use crate::net::{Listener, connect};
 
     const SECRETS: [&str; 2] = [
-        "first 0123456789abcdef0123456789abcdef",
-        "second 0123456789abcdef0123456789abcdef",
+        "first-0123456789abcdef0123456789abcdef",
+        "second-0123456789abcdef0123456789abcdef",
     ];
 
     struct Process {

@@ -1,7 +1,7 @@
 //! Table of who may do what, on an installation from `init` without further settings.
 //!
 //! The victim is the user `boss` of the default app, with the topic `board`. Each row is an attempt
-//! on one of them. Whatever its answer, nobody may see [`MARK`], and the victim must notice nothing.
+//! on one of them. Whatever its answer, nobody may see [`MARK`], and the victim notices nothing.
 
 mod clients;
 mod routes;
