@@ -167,6 +167,7 @@ impl Applier {
                 },
                 history: self.history.clone(),
             },
+            machine: self.machine.clone(),
             frozen: Mutex::new(Some(frozen)),
             snapshots: self.snapshots.clone(),
             counters: self.counters.clone(),

@@ -20,6 +20,9 @@
 //! half the size of the last one. And the log is held up to four times that size, so a member can
 //! receive a snapshot while entries go on.
 //!
+//! A member that lacks entries gets the application's files with the snapshot. So beside large
+//! files, the log is purged only for its size, and then first up to the former snapshot.
+//!
 //! All members have the same log. With the same limits they would all write a large snapshot at
 //! once, and every majority would be slow. So each member has its own share of the limits.
 
@@ -37,7 +40,7 @@ use crate::apply::{Backlog, OpenRaft, Progress};
 use crate::counters::ReplicaCounters;
 use crate::entry::TypeConfig;
 use crate::log::LogReader;
-use crate::machine::StateMachine;
+use crate::machine::{StateFiles, StateMachine};
 use crate::settings::Limits;
 
 /// Interval at which the size of the log is checked.
@@ -150,6 +153,8 @@ impl Compaction {
             counters,
         } = self;
         let mut purge_target = 0;
+        let mut latest = 0;
+        let mut former = 0;
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
 
@@ -174,12 +179,16 @@ impl Compaction {
                     rank,
                 )
             };
+            if snapshot > latest {
+                former = std::mem::replace(&mut latest, snapshot);
+            }
+
             let bytes = counters.log.bytes();
-            let thresholds = Thresholds::beside(
-                counters.snapshot_bytes.load(Ordering::Relaxed),
-                rank,
-                limits,
-            );
+            let file_bytes = machine.files().map_or(0, StateFiles::bytes);
+            let has_large_files = file_bytes >= limits.large_snapshot_bytes;
+            let snapshot_bytes = counters.snapshot_bytes.load(Ordering::Relaxed);
+            let mut thresholds = Thresholds::beside(snapshot_bytes, rank, limits);
+            thresholds.held_max = thresholds.held_max.max(file_bytes.saturating_mul(2));
 
             let holds_too_much = bytes > thresholds.held_max;
             // A newer snapshot would purge the entries that the receiver needs next.
@@ -195,11 +204,12 @@ impl Compaction {
             let outcome = if large && snapshot > purge_target {
                 // A few large entries weigh as much as many small ones, so none of them are kept
                 // behind the snapshot.
-                purge_target = snapshot;
-                raft.trigger().purge_log(snapshot).await
-            } else if is_costly {
+                let keeps_some = has_large_files && former > purge_target;
+                purge_target = if keeps_some { former } else { snapshot };
+                raft.trigger().purge_log(purge_target).await
+            } else if is_costly && !has_large_files {
                 replace_snapshot(&raft, snapshot).await
-            } else if is_due || is_damaged || (large && new_entries > 0) {
+            } else if is_due || is_costly || is_damaged || (large && new_entries > 0) {
                 raft.trigger().snapshot().await
             } else {
                 if !large {

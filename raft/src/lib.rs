@@ -47,6 +47,7 @@
 //!   Of two leaders of one cluster that meet, the one with the earlier members ends.
 //! - A member that loads its state stores entries and votes. It answers no read, asks for no vote
 //!   and takes no snapshot.
+//! - The application's files have all entries of a snapshot before that snapshot is installed.
 //! - Heartbeats and votes never wait behind entries or snapshots, and only operations that must be
 //!   durable wait for the disk. So a member counts as a spare only while it reports no stall.
 //! - Every queue and every wait has a limit, and so have the attempts to reach an absent member.
@@ -101,11 +102,11 @@ pub use data_dir::aged::write_aged;
 pub use data_dir::error::StartError;
 pub use data_dir::make_private;
 pub use data_dir::removal_mark::FORMER_DIR;
-pub use data_dir::seed::{revise_seed, write_seed};
+pub use data_dir::seed::write_seed;
 pub use data_dir::stored_id;
 pub use disk::space::Space;
 pub use leadership::Leadership;
-pub use machine::{FrozenState, StateMachine};
+pub use machine::{FileParts, FrozenState, StateFiles, StateMachine};
 pub use membership::error::ChangeError;
 pub use membership::roll_call::Absentee;
 pub use net::frame::PREAMBLE;

@@ -3,6 +3,10 @@
 
 use std::io;
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+
 /// A replicated application.
 ///
 /// Everything here must be deterministic: the same entries in the same order give the same state on
@@ -52,6 +56,41 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Called off the async workers. After an error the new state is unreliable: the caller goes on
     /// only after a success.
     fn restore(&self, index: u64, from: &mut dyn io::Read) -> io::Result<()>;
+
+    /// Part of the state that the application keeps in files of its own.
+    fn files(&self) -> Option<&dyn StateFiles> {
+        None
+    }
+}
+
+/// Copy of [`StateFiles`], in parts that are not empty and no larger than an entry.
+pub type FileParts<'a> = BoxStream<'a, io::Result<Bytes>>;
+
+/// Part of a state that is too large for memory, and that no snapshot rewrites. The application
+/// reads its entries with [`Raft::entry`](crate::Raft::entry), some time after they are applied.
+///
+/// The files may also be ahead of the applied entries, because they hold only committed ones. So
+/// they need not change together with a snapshot: they only have to be durable before it.
+pub trait StateFiles: Send + Sync {
+    /// Size of a copy, in bytes.
+    fn bytes(&self) -> u64;
+
+    /// Waits until all applied entries are durable in the files. The log keeps them until then.
+    fn sync(&self) -> BoxFuture<'_, io::Result<()>>;
+
+    /// Begins a copy that has at least all applied entries; `None` if there are no files.
+    fn export(&self) -> BoxFuture<'_, io::Result<Option<FileParts<'static>>>>;
+
+    /// Makes a copy from another member durable in place of the files, unless these are newer.
+    fn import<'a>(&'a self, parts: FileParts<'a>) -> BoxFuture<'a, io::Result<()>>;
+}
+
+/// Waits until the files of a machine, if it has any, have all applied entries.
+pub(crate) async fn sync_files(machine: &dyn StateMachine) -> io::Result<()> {
+    match machine.files() {
+        Some(files) => files.sync().await,
+        None => Ok(()),
+    }
 }
 
 /// Copy of a state that no longer changes, to be written out.

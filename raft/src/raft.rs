@@ -1,6 +1,7 @@
 //! Handle of a running replica.
 
 use std::fs::File;
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
+use openraft::{EntryPayload, LogIdOptionExt};
 use switchboard_deadline::Deadline;
 use tokio::sync::watch;
 use tracing::warn;
@@ -22,7 +24,7 @@ use crate::disk::pressure::Shortage;
 use crate::disk::space::Space;
 use crate::elections;
 use crate::leadership::{Leadership, leads};
-use crate::log::LogCloser;
+use crate::log::{LogCloser, LogReader};
 use crate::machine::StateMachine;
 use crate::membership;
 use crate::membership::bootstrap::Bootstrap;
@@ -106,6 +108,7 @@ pub struct Raft {
 struct Inner {
     raft: OpenRaft,
     local: Arc<LocalMember>,
+    log: LogReader,
     progress: Arc<Progress>,
     counters: Arc<ReplicaCounters>,
     bootstrap: Arc<Bootstrap>,
@@ -252,7 +255,7 @@ impl Raft {
         let server = Server {
             local: local.clone(),
             raft: raft.clone(),
-            log,
+            log: log.clone(),
             progress: progress.clone(),
             snapshots: snapshots.clone(),
             bootstrap: bootstrap.clone(),
@@ -268,6 +271,7 @@ impl Raft {
         let inner = Inner {
             raft,
             local,
+            log,
             progress,
             counters,
             bootstrap,
@@ -379,6 +383,18 @@ impl Raft {
     /// Index up to which the application has applied here; 0 if nothing.
     pub fn applied(&self) -> u64 {
         self.inner.progress.index()
+    }
+
+    /// Bytes of an entry that was applied here; `None` if the log no longer has it.
+    ///
+    /// # Errors
+    /// If the log can't be read.
+    pub async fn entry(&self, index: u64) -> io::Result<Option<Bytes>> {
+        let mut entries = self.inner.log.first_entries(index..index + 1).await?;
+        Ok(entries.pop().and_then(|entry| match entry.payload {
+            EntryPayload::Normal(data) => Some(data.0),
+            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+        }))
     }
 
     /// Progress of the running load, after a start or a snapshot from the leader. Meanwhile this
@@ -614,6 +630,22 @@ impl Raft {
         taken.await.unwrap_or(Err(SnapshotError::Timeout))
     }
 
+    /// Takes a snapshot, and waits until all entries that it covers are purged. Their bytes leave
+    /// the disk with the last entry of their log file.
+    pub async fn purge(&self) -> Result<(), SnapshotError> {
+        let index = self.trigger_snapshot().await?;
+        let raft = &self.inner.raft;
+        let requested = raft.trigger().purge_log(index).await;
+        requested.map_err(|_| SnapshotError::Stopped)?;
+
+        let waiting = raft.wait(Some(SNAPSHOT_TIMEOUT));
+        let purged = waiting.metrics(|now| now.purged.index() >= Some(index), "the purge");
+        purged.await.map_err(|_| SnapshotError::Timeout)?;
+
+        let removed = self.inner.log.await_removals().await;
+        removed.map_err(|_| SnapshotError::Stopped)
+    }
+
     /// Takes a snapshot as [`trigger_snapshot`](Raft::trigger_snapshot) does, and opens it.
     pub async fn backup(&self) -> Result<Backup, SnapshotError> {
         self.trigger_snapshot().await?;
@@ -766,7 +798,7 @@ impl Raft {
             .map(|voters| voters.iter().copied().collect())
             .collect();
         let joint = openraft::Membership::new(voters, nodes).unwrap();
-        raft.append_membership(joint, openraft::EntryPayload::Blank, [])
+        raft.append_membership(joint, EntryPayload::Blank, [])
             .await
             .unwrap();
         held

@@ -113,7 +113,7 @@ pub(crate) async fn build(
 ) -> Result<ReplicaParts, StartError> {
     settings.validate().map_err(StartError::Settings)?;
     let timers = Timers::new(settings.heartbeat, settings.election);
-    let config = config(settings, &timers)?;
+    let config = Arc::new(config(settings, &timers)?);
 
     let counters = Arc::new(ReplicaCounters::default());
     let owned_settings = settings.clone();
@@ -148,6 +148,7 @@ pub(crate) async fn build(
         peer_formats: PeerFormats::default(),
         limits: settings.limits.clone(),
         connect,
+        machine: machine.clone(),
         addresses: AddressBook::default(),
         pacing: Pacing::default(),
         decoder: Decoder::new(counters.clone()),
@@ -169,18 +170,11 @@ pub(crate) async fn build(
         snapshots.clone(),
         progress.clone(),
         counters.clone(),
-    );
-    let applier = applier.with_log(log.clone(), backlog);
+    )
+    .with_log(log.clone(), backlog);
 
     let peers = Peers::new(local.clone(), links.clone());
-    let built = openraft::Raft::build(
-        settings.id,
-        Arc::new(config),
-        peers,
-        directory.store,
-        applier,
-    )
-    .await;
+    let built = openraft::Raft::build(settings.id, config, peers, directory.store, applier).await;
     let raft = match built {
         Ok(raft) => raft,
         Err(e) => {

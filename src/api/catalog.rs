@@ -12,8 +12,8 @@ use crate::route::{Route, Success};
 use crate::routes::{
     apps, audit, bans, calls, connections, control, diagnosis, drain, gateways, keys, logout,
     member_rules, members, message_backup, message_rules, message_streams, messages, process,
-    processes, push, push_stats, rights, rule_topics, servers, sessions, state, store_moves, sync,
-    topic_users, topics, user_topics, users, watch, webhooks,
+    processes, push, push_stats, rights, rule_topics, servers, sessions, state, store_changes,
+    sync, topic_users, topics, user_topics, users, watch, webhooks,
 };
 use crate::rule::{Access, Rule};
 use crate::{Api, openapi, session_stream};
@@ -74,7 +74,7 @@ pub(crate) const GROUPS: &[Group] = &[
         description: "Rules and store of stored messages",
         routes: &[
             message_rules::ROUTES,
-            store_moves::ROUTES,
+            store_changes::ROUTES,
             message_backup::ROUTES,
         ],
     },

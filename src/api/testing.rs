@@ -271,12 +271,11 @@ impl TestBackend {
                     store: StoreChoice::new(1, false),
                 },
                 RuleRequest::Remove(name) => RuleCommand::Remove(name),
-                RuleRequest::MoveStore(node) | RuleRequest::MoveKeepingStore(node) => {
-                    RuleCommand::ChooseStore {
-                        store: StoreChoice::new(node, false),
-                        former: None,
-                    }
-                }
+                RuleRequest::UseEngine { is_external, .. } => RuleCommand::ChooseStore {
+                    store: StoreChoice::new(1, is_external),
+                    former: None,
+                },
+                RuleRequest::Reserved2(none) | RuleRequest::Reserved3(none) => match none {},
             }),
             DirectoryRequest::PutMemberRule(rule) => Command::Member(MemberCommand::PutRule {
                 rule,

@@ -13,6 +13,7 @@ use super::limits;
 use super::members::MemberCommand;
 use super::revocations::Revocation;
 use super::rules::RuleCommand;
+use super::store_log::StoreWrite;
 use super::webhooks::{DeadLetter, Secret, Webhook, WebhookReport};
 
 /// Format of entries and states of the first releases. All later ones read it, too.
@@ -50,6 +51,9 @@ pub const FORMAT_12: u8 = 12;
 
 /// Format with keys that reach no users or no topics, and with apps that have no key of Pusher.
 pub const FORMAT_13: u8 = 13;
+
+/// Format with a message store whose writes travel in the log.
+pub const FORMAT_14: u8 = 14;
 
 /// Entry of the replicated log, with commands of many gateways. They are applied in order, and all
 /// have the index of the entry as their revision.
@@ -210,6 +214,9 @@ pub enum Command {
     Attachment(AttachmentCommand),
     /// Changes a member rule, or removes members. Marks the state as one of format 12.
     Member(MemberCommand),
+    /// Orders the writes of the message store that follow the commands in their log entry. Marks
+    /// the state as one of format 14.
+    WriteStore(StoreWrite),
 }
 
 /// Owner of a URL that may have credentials.
@@ -246,6 +253,7 @@ impl Command {
     /// Log format that the command needs.
     pub fn format(&self) -> u8 {
         match self {
+            Self::WriteStore(_) => FORMAT_14,
             Self::PutKey(key) if key.lacks_a_kind() => FORMAT_13,
             Self::App(AppCommand::Put(app)) if app.pusher_key().is_none() => FORMAT_13,
             Self::AdoptForm4
@@ -313,6 +321,7 @@ impl Command {
             | Self::SealUrl { .. }
             | Self::Rule(_)
             | Self::Member(_)
+            | Self::WriteStore(_)
             | Self::App(_) => 1,
         }
     }

@@ -50,6 +50,7 @@ mod sessions;
 mod shares;
 mod snapshot;
 mod state;
+mod store_log;
 mod streams;
 mod subject;
 mod topic_map;
@@ -66,7 +67,7 @@ pub use attachments::{AttachRefused, Attachment, AttachmentCommand, AttachmentId
 pub use audit::AuditRecord;
 pub use command::{
     Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORMAT_3, FORMAT_4, FORMAT_5,
-    FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11, FORMAT_12, FORMAT_13,
+    FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11, FORMAT_12, FORMAT_13, FORMAT_14,
     GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, UrlOwner,
     Whom,
 };
@@ -90,6 +91,7 @@ pub use rules::index::{AppRules, MessageRules, RuleChange};
 pub use rules::{MessageRule, RuleCommand, RuleRefused};
 pub use snapshot::SnapshotError;
 pub use state::Directory;
+pub use store_log::{StoreProgress, StoreWrite};
 pub use streams::{Retention, StoreChoice, Stream, StreamKind, StreamName};
 pub use topic_map::{Topic, TopicMap};
 pub use webhooks::{

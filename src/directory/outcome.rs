@@ -110,6 +110,8 @@ pub enum Outcome {
     Form10Adopted,
     /// Of an `Attachment`.
     Attachment(Result<(), AttachRefused>),
+    /// Of a `WriteStore`: whether its writes count.
+    StoreWritten(bool),
 }
 
 /// Outcomes of a batch that was applied, now or on the arrival of its first copy.

@@ -14,6 +14,7 @@ use super::members::table::MemberTable;
 use super::outcome::Applied;
 use super::rules::index::RuleChange;
 use super::state::Directory;
+use super::store_log::StoreProgress;
 use super::streams::StoreChoice;
 
 /// Distance by which a new cluster begins above a known revision of the old one. At 25,000 entries
@@ -42,7 +43,7 @@ impl Directory {
     }
 
     /// Turns a saved state into that of a new cluster at revision `base`: all sessions have ended,
-    /// and their memory is freed.
+    /// their memory is freed, and the embedded store is empty.
     ///
     /// # Errors
     /// If the revision would exceed [`REVISION_MAX`].
@@ -68,6 +69,9 @@ impl Directory {
             self.reclaim(epoch, u32::MAX, &mut Vec::new());
         }
 
+        self.unassign_store();
+        self.store_progress = StoreProgress::default();
+
         self.members = Members::default();
         self.rule_members = MemberTable::default();
         self.member_events.clear();
@@ -79,14 +83,13 @@ impl Directory {
         Ok(self)
     }
 
-    /// Names the first node of a new cluster as that of the embedded store, whose file it has. The
-    /// streams keep their keys.
-    #[must_use]
-    pub fn with_store_at(mut self, node: u64) -> Self {
+    /// Takes the embedded store from its node, which a new cluster does not have. The streams keep
+    /// their keys.
+    fn unassign_store(&mut self) {
         if let Some(store) = self.rules.store().filter(|store| !store.is_external) {
+            let node = StoreChoice::NOBODY;
             Arc::make_mut(&mut self.rules).change(RuleChange::Store(StoreChoice { node, ..store }));
         }
-        self
     }
 }
 

@@ -15,7 +15,8 @@
 //! 8. topics, memberships, outboxes by app
 //! 9. the store of messages, rules by app, and the mark of a state without apps
 //! 10. member rules, the reports of sessions, present members by topic, absent ones by user
-//! 11. an end with the number of records
+//! 11. the progress of the embedded store
+//! 12. an end with the number of records
 //!
 //! No record spans two blocks. The CRC-32 of a block covers the whole stream up to the end of the
 //! block, which also reveals missing, repeated and displaced blocks. The index of users and the
@@ -36,7 +37,7 @@ use super::attachments::Attachment;
 use super::audit::AuditRecord;
 use super::bans::BanEntry;
 use super::command::{
-    FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_8, FORMAT_9, FORMAT_11, FORMAT_12, FORMAT_13,
+    FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_8, FORMAT_9, FORMAT_11, FORMAT_12, FORMAT_14,
     Reason,
 };
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
@@ -49,6 +50,7 @@ use super::revocations::RevocationEntry;
 use super::rules::index::{AppRules, RuleChange};
 use super::sessions::{BatchWindow, GatewayRecord, SessionState, UnreclaimedSession};
 use super::state::Directory;
+use super::store_log::StoreProgress;
 use super::streams::StoreChoice;
 use super::webhooks::{FeedPlace, Registered};
 use bulk::{BulkLoader, BulkRecords};
@@ -57,7 +59,7 @@ pub(super) const MAGIC: &[u8; 8] = b"SWBDSNAP";
 
 /// Newest format. A state that does not need this format is written in an older one, which earlier
 /// releases read.
-pub(super) const FORMAT: u32 = FORMAT_13 as u32;
+pub(super) const FORMAT: u32 = FORMAT_14 as u32;
 
 /// Oldest readable format.
 const FORMAT_OLDEST: u32 = FORMAT_3 as u32;
@@ -200,6 +202,8 @@ enum Record<'a> {
     Attachment(Arc<Attachment>),
     // Since format 12.
     Member(#[serde(borrow)] MemberRecord<'a>),
+    // Since format 14.
+    StoreProgress(StoreProgress),
 }
 
 impl Record<'_> {
@@ -229,6 +233,7 @@ impl Record<'_> {
             Self::Rules(_) => 20,
             Self::BeforeApps => 21,
             Self::Member(record) => 22 + record.stage(),
+            Self::StoreProgress(_) => 28,
             Self::End { .. } => u8::MAX,
         }
     }
@@ -243,6 +248,7 @@ impl Record<'_> {
             Self::Store(_) | Self::Rules(_) | Self::BeforeApps => FORMAT_9,
             Self::Attachment(_) => FORMAT_11,
             Self::Member(_) => FORMAT_12,
+            Self::StoreProgress(_) => FORMAT_14,
             _ => FORMAT_3,
         }
     }
@@ -306,6 +312,9 @@ impl Directory {
         self.write_rules(&mut blocks)?;
         for record in self.member_records() {
             blocks.put(&Record::Member(record))?;
+        }
+        if self.store_progress.revision > 0 {
+            blocks.put(&Record::StoreProgress(self.store_progress))?;
         }
         blocks.end()
     }
@@ -605,9 +614,10 @@ impl SnapshotLoader {
             | Record::Waiting { .. }) => {
                 self.load_outbox(of_outbox)?;
             }
-            of_rules @ (Record::Store(_) | Record::Rules(_) | Record::BeforeApps) => {
-                self.load_rules(of_rules)?
-            }
+            of_rules @ (Record::Store(_)
+            | Record::Rules(_)
+            | Record::BeforeApps
+            | Record::StoreProgress(_)) => self.load_rules(of_rules)?,
             Record::Member(record) => bulk.members.push(record),
             Record::End { records } => self.load_end(records)?,
         }
@@ -704,6 +714,11 @@ impl SnapshotLoader {
                 rules.change(RuleChange::Put(of_app));
             }
             Record::BeforeApps if !self.state.is_before_apps => self.state.is_before_apps = true,
+            Record::StoreProgress(progress)
+                if self.state.store_progress.revision == 0 && progress.revision > 0 =>
+            {
+                self.state.store_progress = progress;
+            }
             _ => return Err("a record comes twice"),
         }
         Ok(())

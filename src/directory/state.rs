@@ -32,6 +32,7 @@ use super::revocations::RevocationEntry;
 use super::rules::index::MessageRules;
 use super::scope;
 use super::sessions::{GatewayRecord, SessionDeltas, SessionState, UnreclaimedSession};
+use super::store_log::StoreProgress;
 use super::topic_map::TopicMap;
 use super::user_connections::ConnectionsOfUser;
 use super::users::{UserIndex, hash_of};
@@ -82,6 +83,7 @@ pub struct Directory {
     /// Whether the state went to format 9 before its first app, and has had no app since.
     pub(super) is_before_apps: bool,
     pub(super) rules: Arc<MessageRules>,
+    pub(super) store_progress: StoreProgress,
     /// Changes by the entry that is being applied; empty between entries.
     pub(super) channel_changes: Vec<ChannelChange>,
     /// Newest format of all applied entries, or 0.
@@ -186,6 +188,9 @@ impl Directory {
                 Command::AdoptForm8 => Outcome::Form8Adopted,
                 Command::AdoptForm10 => Outcome::Form10Adopted,
                 Command::SealUrl { of, url } => Outcome::UrlSealed(self.seal_url(*of, url)),
+                Command::WriteStore(write) => {
+                    Outcome::StoreWritten(self.write_store(*write, self.revision))
+                }
                 Command::Rule(command) => Outcome::Rule(self.change_rules(command)),
                 Command::Member(command) => Outcome::Rule(self.change_members(command)),
                 Command::Attachment(command) => {

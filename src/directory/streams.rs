@@ -99,17 +99,20 @@ impl<'a> StreamName<'a> {
 /// Store of the cluster, as the leader has recorded it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreChoice {
-    /// Directory node with the embedded store.
+    /// Directory node that serves the embedded store, or [`Self::NOBODY`].
     pub node: u64,
     /// Whether the cluster uses Redis instead.
     pub is_external: bool,
-    /// Number of times that the store has changed its place without its messages. Stores put it
+    /// Number of times that the store has begun anew without its messages. Stores put it
     /// into their keys, so that a store that is chosen again does not look continuous. The state
     /// machine counts it.
     pub generation: u32,
 }
 
 impl StoreChoice {
+    /// Node of an embedded store that has no messages yet, and that no leader has begun to serve.
+    pub const NOBODY: u64 = 0;
+
     /// Store of a cluster that had none.
     pub const fn new(node: u64, is_external: bool) -> Self {
         Self {

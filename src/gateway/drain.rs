@@ -32,7 +32,7 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Drain, DrainMark, DrainPlan};
 use switchboard_peer::Directory;
-use switchboard_push::storage::store::PAUSE_MAX;
+use switchboard_push::storage::store::STORE_TIMEOUT;
 use switchboard_wire::close::CloseCode;
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
@@ -383,10 +383,10 @@ async fn stranded(driver: &Driver, has_place: fn(&Redirects) -> bool) {
     }
 }
 
-/// Sends a `goodbye` frame to every client. Clients that wait for a first position, as during a
-/// restart of the message store, come last: they would begin with a gap at their next gateway.
+/// Sends a `goodbye` frame to every client. Clients that wait for a first position come last: they
+/// would begin with a gap at their next gateway.
 async fn send_all_goodbyes(driver: &Driver, plan: &DrainPlan) {
-    let deadline = Deadline::after(PAUSE_MAX.min(Duration::from_millis(plan.deadline_ms / 2)));
+    let deadline = Deadline::after(STORE_TIMEOUT.min(Duration::from_millis(plan.deadline_ms / 2)));
     let waiting = send_goodbyes(driver, plan, driver.table().all(), Handle::awaits_position).await;
 
     for handle in &waiting {

@@ -10,7 +10,7 @@ use switchboard_runtime::secrets::{ClusterSecrets, is_sealed};
 use crate::log::replicated::ReplicatedDirectory;
 
 /// Purpose of the derived encryption keys. A change makes all encrypted secrets unreadable.
-const PURPOSE: &str = "app secrets";
+pub(crate) const PURPOSE: &str = "app secrets";
 
 /// Cipher for the secrets of apps. Does nothing without a cluster secret.
 #[derive(Debug)]

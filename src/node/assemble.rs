@@ -13,11 +13,9 @@ use switchboard_peer as client;
 use switchboard_peer::links::Identity;
 use switchboard_push::{Links, PushTally, QueryLinks, Router};
 use switchboard_raft::Raft;
-use switchboard_runtime::net::{Listener, http};
+use switchboard_runtime::net::{Listener, LogThrottle, http};
 use switchboard_runtime::random;
-use switchboard_store::embedded::{
-    ConfirmedRules, DiskSpace, Engine, EngineSettings, FOLDER, Host,
-};
+use switchboard_store::embedded::{Engine, EngineSettings, FOLDER, Host, TaskQueue};
 use switchboard_store::{SelectedStore, StoreEngine, StoreUser};
 use switchboard_wire::http::Info;
 use switchboard_wire::peer::{Hello, Purpose};
@@ -51,19 +49,19 @@ use crate::links::{PeerListener, ProcessApi};
 use crate::log::hash::StateHasher;
 use crate::log::proposals::{self, Proposals, QueuedProposal};
 use crate::log::replicated::ReplicatedDirectory;
+use crate::log::store_log::StoreLog;
 use crate::log::url_cipher::UrlCipher;
 use crate::log::view::NodeView;
 use crate::readiness::Readiness;
 use crate::requests::{Requests, members};
 use crate::settings::{Settings, StartError};
-use crate::store_choice::{StoreChooser, StoreUpkeep};
-use crate::store_move::StoreMover;
+use crate::store_choice::StoreUpkeep;
 use crate::upkeep::Upkeep;
 use crate::watchdog::Watchdog;
 use crate::webhook_secrets::WebhookSecrets;
 use crate::webhooks::Webhooks;
 use crate::webhooks::of_apps::AppWebhooks;
-use crate::{destinations, gauges, offline};
+use crate::{destinations, gauges};
 
 /// Added to the time of two elections. A node without a confirmed read for that long ends its
 /// watches.
@@ -82,7 +80,10 @@ pub(super) struct Components {
     leases: Leases,
     identity: Arc<Identity>,
     others: client::Directory,
+    engine: Engine,
     pub(super) embedded_store: Arc<Host>,
+    /// Failure of that store, with which the node has to end.
+    pub(super) store_failure: watch::Sender<Option<String>>,
     process: Arc<str>,
     started: Instant,
     pub(super) readiness: Readiness,
@@ -93,6 +94,7 @@ pub(super) struct Components {
 pub(super) struct QueueReceivers {
     proposals: mpsc::Receiver<QueuedProposal>,
     renewals: mpsc::Receiver<Renewal>,
+    store: TaskQueue,
 }
 
 impl Components {
@@ -109,7 +111,13 @@ impl Components {
         let files = Arc::new(SegmentFiles::new(&settings.data_dir, Arc::clone(&hub)));
         let urls = UrlCipher(settings.secrets.clone());
         let state = ReplicatedDirectory::new(Arc::clone(&hub), &process, urls);
-        let state = Arc::new(state.with_files(Arc::clone(&files)));
+        let (engine, store_queue) = Engine::new(EngineSettings {
+            node: settings.id,
+            dir: settings.data_dir.join(FOLDER),
+            size_max: settings.message_store_max_size,
+            process: Arc::clone(&process),
+        });
+        let state = Arc::new(state.with_files(Arc::clone(&files), engine.clone()));
 
         let raft_settings = settings.raft(api, peer);
         let advertised = raft_settings.advertise.clone();
@@ -129,16 +137,9 @@ impl Components {
 
         let machine = Arc::clone(&state);
         let connector = Connector(others.routes().clone());
-        let label = Arc::clone(&process);
-        let start = async move {
-            offline::prepare_start(&raft_settings.data_dir, raft_settings.id, &label)?;
-            Raft::start(raft_settings, machine, Arc::new(connector)).await
-        };
         // Raft spawns its tasks on the runtime that starts it.
-        let raft = threads.spawn(start).await.map_err(io::Error::other)?;
-        let is_given_up = raft.as_ref().is_err_and(offline::gives_up);
-        offline::note_messages(&settings.data_dir, is_given_up);
-        let raft = raft?;
+        let start = Raft::start(raft_settings, machine, Arc::new(connector));
+        let raft = threads.spawn(start).await.map_err(io::Error::other)??;
 
         let identity = Identity {
             cluster: settings.cluster.clone(),
@@ -154,17 +155,24 @@ impl Components {
         let view = Arc::new(NodeView::new(raft.clone(), Arc::clone(&state)));
         settings.api.destinations =
             destinations::outside_cluster(&settings.api.destinations, [api, peer], &raft, &view);
-        let engine = embedded_store(&settings, raft.clone(), Arc::clone(&view), &process);
-        let embedded_store = Arc::new(Host::new(
-            settings.id,
-            engine,
+        let store_log = Arc::new(StoreLog {
+            node: settings.id,
+            raft: raft.clone(),
+            view: Arc::clone(&view),
+            engine: settings.log_engine,
+        });
+        let host = Host::new(
+            engine.clone(),
+            store_log,
             Arc::clone(&view) as _,
             others.clone(),
-        ));
+        );
         let readiness = Readiness::new(raft.clone(), view, Arc::clone(&hub), advertised.peer);
 
         let parts = Self {
-            embedded_store,
+            engine,
+            embedded_store: Arc::new(host),
+            store_failure: watch::Sender::default(),
             app_secrets: Arc::new(AppSecrets::new(
                 settings.secrets.clone(),
                 Arc::clone(&state),
@@ -187,6 +195,7 @@ impl Components {
         let queues = QueueReceivers {
             proposals: proposals_queue,
             renewals,
+            store: store_queue,
         };
         Ok((parts, queues))
     }
@@ -202,7 +211,7 @@ impl Components {
     }
 
     /// Starts all tasks of the node. The listeners end on `stop`, all others when the set is
-    /// dropped. Only the listeners, the gauges and the watchdog run during a load.
+    /// dropped. Only the listeners, the store, the gauges and the watchdog run during a load.
     pub(super) fn run(
         self,
         queues: QueueReceivers,
@@ -299,7 +308,8 @@ impl Components {
         tasks.spawn(sealing);
         tasks.spawn(backups);
         tasks.spawn(self.app_upkeep().run());
-        self.run_store(&requests, &mut tasks);
+        tasks.spawn(self.store_upkeep().run());
+        tasks.spawn(self.redis_sweeps());
 
         tasks.spawn(self.readiness.clone().keep_probing());
         tasks.spawn(settle(Arc::clone(&self.hub)));
@@ -309,6 +319,7 @@ impl Components {
         tasks.spawn(relay::keep_resolving(others.routes().clone(), state()));
 
         let mut tasks = tasks.into_set();
+        tasks.spawn(self.run_store(queues.store));
         tasks.spawn(self.gauges().run());
         let watchdog = Watchdog::new(raft(), Arc::clone(&self.readiness.lacks_commits));
         tasks.spawn_on(watchdog.run(), log_runtime);
@@ -319,12 +330,17 @@ impl Components {
         tasks
     }
 
-    /// Starts the tasks of the message store.
-    fn run_store(&self, requests: &Requests, tasks: &mut TasksAfterLoad) {
-        tasks.spawn(self.store_upkeep().run());
-        tasks.spawn(self.redis_sweeps());
-        tasks.spawn(Arc::clone(&requests.mover).run());
-        tasks.spawn(Arc::clone(&self.embedded_store).run());
+    /// Task that keeps the embedded store up to the log.
+    fn run_store(&self, queue: TaskQueue) -> impl Future<Output = ()> + use<> {
+        let host = Arc::clone(&self.embedded_store);
+        let failure = self.store_failure.clone();
+        let dir = self.settings.data_dir.join(FOLDER);
+
+        async move {
+            let error = host.run(queue).await;
+            let why = format!("the message store in {}: {error}", dir.display());
+            failure.send_replace(Some(why));
+        }
     }
 
     #[cfg(feature = "simulation")]
@@ -410,16 +426,13 @@ impl Components {
         }
     }
 
-    fn store_chooser(&self) -> StoreChooser {
-        StoreChooser {
-            raft: self.raft.clone(),
-            is_external: self.settings.message_store.is_external(),
-        }
-    }
-
     fn store_upkeep(&self) -> StoreUpkeep {
         StoreUpkeep {
-            chooser: self.store_chooser(),
+            node: self.settings.id,
+            raft: self.raft.clone(),
+            host: Arc::clone(&self.embedded_store),
+            has_redis: self.settings.message_store.is_external(),
+            warnings: LogThrottle::default(),
             state: Arc::clone(&self.state),
             leases: self.leases.clone(),
             proposals: self.proposals.clone(),
@@ -464,17 +477,9 @@ impl Components {
     fn requests(&self) -> Requests {
         let cluster = self.identity.cluster.clone();
         let from = self.identity.name.clone();
-        let view = Arc::clone(&self.readiness.view);
-        let store = Arc::new(self.store(&self.readiness.view));
 
         Requests {
-            stores: self.store_chooser(),
-            mover: Arc::new(StoreMover::new(
-                self.store_chooser(),
-                view,
-                self.proposals.clone(),
-                store,
-            )),
+            has_redis: self.settings.message_store.is_external(),
             refusal_lock: Arc::default(),
             memberships_max: self.settings.memberships_max,
             raft: self.raft.clone(),
@@ -555,7 +560,7 @@ impl Components {
         let links = Links::new(cluster, name, self.others.routes().clone());
         let queries = QueryLinks::for_queries(cluster, name, self.others.routes().clone());
         let process = Arc::clone(&self.process);
-        let store = Arc::clone(&requests.mover.store);
+        let store = Arc::new(self.store(&view));
 
         NodeBackend {
             feeds,
@@ -573,7 +578,7 @@ impl Components {
             readiness: self.readiness.clone(),
             queries,
             hashes,
-            backups: Backups::new(self.raft.clone()),
+            backups: Backups::new(self.raft.clone(), self.engine.clone()),
             topics: Topics::new(Arc::clone(&self.state)),
             requests,
             others: self.others.clone(),
@@ -604,35 +609,6 @@ impl Components {
     fn confirm_within(&self) -> Duration {
         self.settings.election.1 * 2 + CONFIRM_MARGIN
     }
-}
-
-/// Engine of the embedded message store.
-fn embedded_store(
-    settings: &Settings,
-    raft: Raft,
-    view: Arc<NodeView>,
-    process: &Arc<str>,
-) -> Engine {
-    let node = settings.id;
-    let disk = move || {
-        let space = raft.space();
-        DiskSpace {
-            free: space.free,
-            reserve: space.reserve,
-        }
-    };
-
-    Engine::new(EngineSettings {
-        dir: settings.data_dir.join(FOLDER),
-        former_dir: settings
-            .data_dir
-            .join(switchboard_raft::FORMER_DIR)
-            .join(FOLDER),
-        size_max: settings.message_store_max_size,
-        disk: Box::new(disk),
-        rules: Box::new(move || ConfirmedRules::of(&*view, node)),
-        process: Arc::clone(process),
-    })
 }
 
 /// Runs the slow work of the hub away from the apply path.

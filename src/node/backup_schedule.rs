@@ -25,6 +25,7 @@ use tokio::task::JoinError;
 use tokio::time::{Instant, sleep};
 
 use crate::api::backups::Backups;
+use crate::backup_file::verify;
 use crate::log::view::NodeView;
 use folder::{BackupName, Folder};
 
@@ -280,7 +281,9 @@ impl BackupTask {
         in_folder(folder, move |folder| {
             let (partial, file) = folder.begin()?;
             copy::write(backup, file, &raft, &runtime)?;
-            switchboard_raft::Backup::open(partial.path())?.verify()?;
+            verify(&mut io::BufReader::new(std::fs::File::open(
+                partial.path(),
+            )?))?;
             folder.publish(partial, name, &found, keep)
         })
         .await

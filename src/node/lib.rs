@@ -10,13 +10,13 @@
 //! - `requests/`: requests of gateways and other nodes; changes of the membership
 //! - `links/`: peer listener: control links, watches, relayed links
 //! - `api/`: backend of the HTTP API, backups, topic lists
-//! - `backup_schedule/`: scheduled backups and their retention
+//! - `backup_schedule/`: scheduled backups and their retention; `backup_file`: their check
 //!
 //! `assemble` builds the components and starts their tasks. `upkeep` ends bans, `readiness` tells
 //! whether the node should get traffic, and `offline` works on the files of stopped nodes.
 //! `watchdog` notices parts that stand still.
 //! `destinations` says where webhooks may lead, and `webhook_secrets` encrypts their secrets.
-//! `store_choice` picks the node that stores messages, and `store_move` takes them to another one.
+//! `store_choice` has the duties of the leader for the message store.
 //!
 //! Invariants:
 //! - A write is acknowledged only after it is committed and applied.
@@ -31,6 +31,7 @@ mod app_secrets;
 mod app_upkeep;
 mod assemble;
 mod backfill;
+mod backup_file;
 mod backup_schedule;
 mod changes;
 mod destinations;
@@ -53,7 +54,6 @@ mod readiness;
 mod requests;
 mod settings;
 mod store_choice;
-mod store_move;
 #[cfg(any(test, feature = "testing"))]
 #[allow(missing_docs, reason = "tests of this project use it")]
 mod testing;
@@ -70,7 +70,6 @@ pub use testing::{LoneFilter, LoneNode};
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -123,9 +122,9 @@ pub struct Node {
     /// Whether the node has seen the apps of its settings in the directory.
     pub has_apps: watch::Receiver<bool>,
     raft: Raft,
-    data_dir: PathBuf,
     readiness: Readiness,
     store: Arc<embedded::Host>,
+    store_failure: watch::Receiver<Option<String>>,
     tasks: JoinSet<()>,
     stop: CancellationToken,
     /// Stops the listeners, after leadership was handed over.
@@ -161,7 +160,7 @@ impl Node {
     ) -> Result<Self, StartError> {
         let api_address = api.address();
         let peer_address = peer.address();
-        let data_dir = settings.data_dir.clone();
+
         let threads = Threads::start(THREADS, "raft")?;
         let (parts, queues) =
             Components::open(settings, api_address, peer_address, threads.handle()).await?;
@@ -172,6 +171,7 @@ impl Node {
         let probe = parts.probe();
         let has_apps = parts.has_apps.subscribe();
         let store = Arc::clone(&parts.embedded_store);
+        let store_failure = parts.store_failure.subscribe();
 
         let end = CancellationToken::new();
         let tasks = parts.run(queues, api, peer, &end);
@@ -180,9 +180,9 @@ impl Node {
             peer: peer_address,
             has_apps,
             raft,
-            data_dir,
             readiness,
             store,
+            store_failure,
             tasks,
             stop,
             end,
@@ -198,12 +198,19 @@ impl Node {
     /// The reason why the node can't go on. The process must end then, so that nothing
     /// builds on a log whose state on disk is unknown.
     pub async fn wait(mut self) -> Result<(), raft::FatalReason> {
-        let result = tokio::select! {
+        let mut result = tokio::select! {
             () = self.stop.cancelled() => Ok(()),
             fatal = self.raft.stopped() => Err(fatal),
+            Ok(()) = self.store_failure.changed() => Ok(()),
         };
-        if matches!(result, Err(raft::FatalReason::Load(_))) {
-            offline::note_messages(&self.data_dir, true);
+        // The log may fail for lack of the store just before the store has reported its cause.
+        if result.is_err() {
+            let _ = Deadline::after(POLL_EVERY)
+                .limit(self.store_failure.changed())
+                .await;
+        }
+        if let Some(why) = self.store_failure.borrow().clone() {
+            result = Err(raft::FatalReason::Load(why));
         }
 
         if result.is_ok() {

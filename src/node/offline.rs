@@ -11,19 +11,24 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::Serialize;
-use switchboard_directory::{Directory, NoRevisionsLeft, Revision};
+use switchboard_directory::{Directory, NoRevisionsLeft, Revision, Secret};
 use switchboard_push::storage::backup::MAGIC;
-use switchboard_raft::{self as raft, Backup, BackupInfo, MemberRole, Survey, UpTo};
+use switchboard_raft::{self as raft, Backup, BackupInfo, MemberRole, StateMachine, Survey, UpTo};
+use switchboard_runtime::secrets::{ClusterSecrets, is_sealed};
 use switchboard_runtime::{clock, random};
+use switchboard_store::embedded::{FOLDER, RestoredStore};
 use switchboard_wire::http::{INVARIANTS_HOLD, cluster_id, hex};
 
 use crate::backup_schedule::folder;
 use crate::changes::hub::{Retention, WatchHub};
 use crate::log::replicated::{FrozenDirectory, ReplicatedDirectory};
 use crate::log::url_cipher::UrlCipher;
+use crate::{app_secrets, webhook_secrets};
 use first_revision::FirstRevision;
-pub use messages::{MessageCarryover, MessageRescue, StoreFacts, former_with_messages, store_file};
-pub(crate) use messages::{gives_up, note_messages, prepare_start};
+use messages::CarriedStore;
+pub use messages::{MessageCarryover, StoreFacts};
+
+pub use crate::backup_file::{VerifiedBackup, verify};
 
 /// Label of the metrics of a verb, which nobody reads.
 const PROCESS: &str = "offline";
@@ -50,9 +55,6 @@ pub enum FilesError {
         "the log is read from a copy, and no directory takes it ({0}); name one with room in TMPDIR"
     )]
     NoScratch(String),
-    /// A data directory has no stored messages, or their file can't be read.
-    #[error("{0}")]
-    Store(String),
     /// The new directory can't be written.
     #[error("{}: {source}", dir.display())]
     Write {
@@ -93,7 +95,7 @@ impl StateFacts {
             users: stats.users,
             sessions: stats.sessions,
             gateways: directory.gateways(),
-            message_store: StoreFacts::of(directory.message_rules()),
+            message_store: StoreFacts::of(directory),
             sha256: hex(&directory.digest()),
             invariants: directory
                 .check_invariants()
@@ -126,6 +128,8 @@ pub struct BackupFacts {
     pub members: Vec<MemberFacts>,
     /// Facts about the state; null if the backup is damaged.
     pub state: Option<StateFacts>,
+    /// Stored messages in the backup; null if it has no message store, or is damaged.
+    pub messages: Option<u64>,
     /// Description of the damage; null if every checksum matches.
     pub damage: Option<String>,
 }
@@ -158,9 +162,13 @@ pub fn inspect(backup: &mut dyn Read) -> Result<BackupFacts, FilesError> {
     // The remaining limit tells the length of a pipe.
     let mut counted = backup.take(u64::MAX);
     let (about, loaded) = load(&mut counted)?;
-    let (state, damage) = match loaded {
-        Ok(directory) => (Some(StateFacts::of(&directory)), None),
-        Err(error) => (None, Some(error.to_string())),
+    let checked = loaded.and_then(|directory| {
+        let messages = messages::verify(&directory, &mut counted)?;
+        Ok((StateFacts::of(&directory), messages))
+    });
+    let (state, messages, damage) = match checked {
+        Ok((state, messages)) => (Some(state), messages, None),
+        Err(error) => (None, None, Some(error.to_string())),
     };
 
     let rest = io::copy(&mut counted, &mut io::sink());
@@ -191,22 +199,13 @@ pub fn inspect(backup: &mut dyn Read) -> Result<BackupFacts, FilesError> {
         bytes,
         members: members.collect(),
         state,
+        messages,
         damage,
     })
 }
 
 fn unreadable(error: &io::Error) -> FilesError {
     FilesError::Backup(error.to_string())
-}
-
-/// Checks every block of a backup without decoding the state, which is faster than [`inspect`].
-/// Returns the revision and the id of the cluster.
-///
-/// # Errors
-/// If the stream can't be read, or is damaged.
-pub fn verify(backup: &mut dyn Read) -> io::Result<(Revision, String)> {
-    let (about, state) = Backup::read(backup, None)?;
-    state.map(|()| (about.index, cluster_id(about.cluster_id)))
 }
 
 /// Reads the description of a backup, and its state unless that is damaged.
@@ -281,30 +280,104 @@ pub struct NewCluster {
     pub data_dir: PathBuf,
 }
 
-/// Creates a new cluster from a backup, in an empty or missing data directory. Its revisions are
-/// above those of all earlier clusters if the clocks are right, and above `revision_above` anyway.
-///
-/// # Errors
-/// If the backup is damaged or violates an invariant, or if the directory is not empty or can't be
-/// written.
-pub fn restore(
-    backup: &mut dyn Read,
-    data_dir: &Path,
-    revision_above: Revision,
-) -> Result<NewCluster, FilesError> {
-    let (about, loaded) = load(backup)?;
-    let directory = loaded.map_err(|error| unreadable(&error))?;
-    write_new_cluster(
-        &directory,
-        &about.cluster,
-        about.cluster_id,
-        data_dir,
-        revision_above,
-    )
+/// Backup whose state is read, and whose messages follow.
+pub struct OpenBackup<'a> {
+    about: BackupInfo,
+    directory: Directory,
+    rest: &'a mut dyn Read,
+}
+
+impl std::fmt::Debug for OpenBackup<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.about.fmt(f)
+    }
+}
+
+impl<'a> OpenBackup<'a> {
+    /// Reads the state of a backup.
+    ///
+    /// # Errors
+    /// If the state can't be read, or is damaged.
+    pub fn read(backup: &'a mut dyn Read) -> Result<Self, FilesError> {
+        let (about, loaded) = load(backup)?;
+        Ok(Self {
+            about,
+            directory: loaded.map_err(|error| unreadable(&error))?,
+            rest: backup,
+        })
+    }
+
+    /// Number of the webhooks and apps whose secrets these cluster secrets can't decrypt.
+    pub fn unreadable_secrets(&self, secrets: Option<&ClusterSecrets>) -> usize {
+        let is_unreadable = |purpose, secret: &Secret| {
+            let text = secret.reveal();
+            is_sealed(text) && secrets.and_then(|all| all.open(purpose, text)).is_none()
+        };
+
+        let webhooks = self
+            .directory
+            .webhooks()
+            .filter(|(_, it)| is_unreadable(webhook_secrets::PURPOSE, &it.webhook.secret));
+        let apps = self
+            .directory
+            .apps()
+            .iter()
+            .filter(|app| is_unreadable(app_secrets::PURPOSE, &app.secret));
+        webhooks.count() + apps.count()
+    }
+
+    /// Creates a new cluster in an empty or missing data directory. Its revisions are above those
+    /// of all earlier clusters if the clocks are right, and above `revision_above` anyway.
+    ///
+    /// # Errors
+    /// If the messages are damaged, the state violates an invariant, or the directory is not empty
+    /// or can't be written.
+    pub fn restore(
+        self,
+        data_dir: &Path,
+        revision_above: Revision,
+    ) -> Result<NewCluster, FilesError> {
+        let Self {
+            about,
+            directory,
+            rest,
+        } = self;
+        make_empty(data_dir)?;
+        let created = messages::of_backup(&directory, rest, data_dir).and_then(|store| {
+            write_new_cluster(
+                &directory,
+                store,
+                &about.cluster,
+                about.cluster_id,
+                data_dir,
+                revision_above,
+            )
+        });
+
+        RestoredStore::clear(&data_dir.join(FOLDER));
+        created
+    }
+}
+
+/// Creates a data directory, or checks that it has no more than an interrupted restore has left.
+fn make_empty(data_dir: &Path) -> Result<(), FilesError> {
+    RestoredStore::clear(&data_dir.join(FOLDER));
+    let entries = raft::make_private(data_dir).and_then(|()| std::fs::read_dir(data_dir));
+
+    let source = match entries.map(|mut entries| entries.next()) {
+        Ok(None) => return Ok(()),
+        Ok(Some(_)) => io::Error::new(io::ErrorKind::DirectoryNotEmpty, "it is not empty"),
+        Err(error) => error,
+    };
+    Err(FilesError::Write {
+        dir: data_dir.to_owned(),
+        source,
+    })
 }
 
 fn write_new_cluster(
     old: &Directory,
+    store: CarriedStore,
     cluster: &str,
     old_cluster_id: u64,
     data_dir: &Path,
@@ -314,7 +387,7 @@ fn write_new_cluster(
 
     let highest_known = old.revision().max(revision_above);
     let first = FirstRevision::new(highest_known, clock::wall_ms());
-    let new = old
+    let mut new = old
         .clone()
         .begin_at(first.revision)
         .map_err(|_| NoRevisionsLeft(highest_known))?;
@@ -322,11 +395,27 @@ fn write_new_cluster(
 
     let revision = new.revision();
     let id = random::number().max(1);
-    let written = raft::write_seed(data_dir, cluster, id, revision, &FrozenDirectory::from(new));
-    written.map_err(|source| FilesError::Write {
+    let unwritten = |source| FilesError::Write {
         dir: data_dir.to_owned(),
         source,
-    })?;
+    };
+
+    // The seed comes last, because a node starts from any directory that has one.
+    let messages = match store {
+        Ok(store) => {
+            let installed = store.install(id, revision);
+            installed.map_err(|error| unwritten(io::Error::other(error)))?;
+            new = new.with_replicated_store();
+            MessageCarryover::Kept
+        }
+        Err(carryover) => carryover,
+    };
+    let seed = FrozenDirectory::from(new);
+    if let Err(error) = raft::write_seed(data_dir, &[FOLDER], cluster, id, revision, &seed) {
+        // The folder may be missing.
+        let _ = std::fs::remove_dir_all(data_dir.join(FOLDER));
+        return Err(unwritten(error));
+    }
 
     Ok(NewCluster {
         cluster: cluster.to_owned(),
@@ -337,7 +426,7 @@ fn write_new_cluster(
         old_revision: old.revision(),
         sessions_ended: old.stats().sessions,
         connections_ended: old.stats().connections,
-        messages: MessageCarryover::of(old),
+        messages,
         data_dir: data_dir.to_owned(),
     })
 }
@@ -395,11 +484,11 @@ pub async fn check(data_dir: &Path) -> Result<DirectoryFacts, FilesError> {
 }
 
 /// Creates a new cluster from the data directory of one member, in another directory that is empty
-/// or missing. Includes entries that may never have been committed, and the embedded message store
-/// if the member has it. The old directory stays as it is.
+/// or missing. Includes entries that may never have been committed, and the embedded message store.
+/// The old directory stays as it is.
 ///
 /// # Errors
-/// As for [`check`] and [`restore`].
+/// As for [`check`] and [`OpenBackup::restore`].
 pub async fn force_new(
     old_dir: &Path,
     data_dir: &Path,
@@ -407,27 +496,43 @@ pub async fn force_new(
 ) -> Result<(DirectoryFacts, NewCluster), FilesError> {
     let (survey, machine) = rebuild(old_dir, Some(data_dir), UpTo::Everything).await?;
     let directory = machine.frozen();
-    let mut begun = write_new_cluster(
-        &directory,
-        &survey.cluster,
-        survey.cluster_id,
-        data_dir,
-        revision_above,
-    )?;
+    make_empty(data_dir)?;
 
-    if StoreFacts::of(directory.message_rules()) == Some(StoreFacts::Embedded { node: survey.id }) {
-        begun.messages = MessageCarryover::copy(survey.id, old_dir, data_dir);
-    }
-    Ok((DirectoryFacts::new(&survey, &directory), begun))
+    let store = messages::of_survivor(&directory, survey.id, old_dir, data_dir).await;
+    let begun = store.and_then(|store| {
+        write_new_cluster(
+            &directory,
+            store,
+            &survey.cluster,
+            survey.cluster_id,
+            data_dir,
+            revision_above,
+        )
+    });
+    RestoredStore::clear(&data_dir.join(FOLDER));
+    Ok((DirectoryFacts::new(&survey, &directory), begun?))
 }
 
-/// Rebuilds the state of a data directory. The copy of its log goes into the first of these that
-/// takes it: the system's directory for temporary files, `new_dir`, the data directory itself.
+/// Rebuilds the state of a data directory.
 async fn rebuild(
     data_dir: &Path,
     new_dir: Option<&Path>,
     up_to: UpTo,
 ) -> Result<(Survey, ReplicatedDirectory), FilesError> {
+    let machine = new_state_machine(&Arc::from(PROCESS));
+    let survey = replay(data_dir, new_dir, up_to, &machine).await?;
+    Ok((survey, machine))
+}
+
+/// Gives a machine the snapshot and the log of a data directory. The copy of the log goes into the
+/// first of these that takes it: the system's directory for temporary files, `new_dir`, the data
+/// directory itself.
+async fn replay(
+    data_dir: &Path,
+    new_dir: Option<&Path>,
+    up_to: UpTo,
+    machine: &dyn StateMachine,
+) -> Result<Survey, FilesError> {
     let temporary = std::env::temp_dir();
     let leftovers = scratch::leftovers(data_dir);
     let mut refusals = Vec::new();
@@ -442,21 +547,18 @@ async fn rebuild(
             Ok(())
         };
         let refusal = match created.and_then(|()| scratch::create_in(place)) {
-            Ok(copy) => {
-                let machine = new_state_machine(&Arc::from(PROCESS));
-                match raft::survey(data_dir, copy.path(), up_to, &machine).await {
-                    Err(raft::StartError::Io { source, .. })
-                        if source.kind() == io::ErrorKind::StorageFull =>
-                    {
-                        source
-                    }
-                    Err(error) => return Err(error.into()),
-                    Ok(survey) => {
-                        scratch::remove(&leftovers);
-                        return Ok((survey, machine));
-                    }
+            Ok(copy) => match raft::survey(data_dir, copy.path(), up_to, machine).await {
+                Err(raft::StartError::Io { source, .. })
+                    if source.kind() == io::ErrorKind::StorageFull =>
+                {
+                    source
                 }
-            }
+                Err(error) => return Err(error.into()),
+                Ok(survey) => {
+                    scratch::remove(&leftovers);
+                    return Ok(survey);
+                }
+            },
             Err(error) => error,
         };
 

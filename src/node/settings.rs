@@ -16,7 +16,7 @@ use switchboard_runtime::net::tls::PeerTls;
 use switchboard_runtime::random;
 use switchboard_runtime::secrets::ClusterSecrets;
 use switchboard_store::StoreEngine;
-use switchboard_store::embedded::SIZE_MAX_DEFAULT;
+use switchboard_store::embedded::{ENTRY_BYTES_MAX, PADDING_BYTES, SIZE_MAX_DEFAULT};
 use switchboard_wire::peer::DEFAULT_CLUSTER;
 
 use crate::app_upkeep::ConfiguredApps;
@@ -92,7 +92,7 @@ pub struct Settings {
     pub audit_keep: Duration,
     /// Scheduled backups, if any.
     pub backups: Option<BackupSchedule>,
-    /// Engine of the message store. The leader records whether it is external.
+    /// Engine of the message store. It decides only with the first rule of a cluster.
     pub message_store: StoreEngine,
     /// Maximum size of the embedded message store, in bytes.
     pub message_store_max_size: u64,
@@ -223,6 +223,8 @@ impl Settings {
             formats: crate::log::formats::FORMATS,
             engine: self.log_engine,
             limits: raft::Limits {
+                entry_bytes_max: ENTRY_BYTES_MAX,
+                log_chunk_bytes: PADDING_BYTES,
                 disk_reserve_bytes: self.disk_reserve,
                 snapshot_every_entries: self.snapshot_every,
                 entries_kept_after_snapshot: self.snapshot_every / 4,

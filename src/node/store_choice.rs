@@ -1,126 +1,81 @@
-//! Choice of an empty message store by the leader: with the first rule, and again after the node of
-//! the store was removed without its messages or the engine was changed.
+//! Duties of the leader for the message store: it chooses the engine with the first rule, has the
+//! nodes begin their copies of the embedded store, and records itself as the node that serves.
 //!
-//! The store stays with a node that is only down, because its messages return with it.
+//! After the first rule, only a request changes the engine.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_directory::{Command, MessageRule, Outcome, RuleCommand, StoreChoice, scope};
-use switchboard_raft::{Member, MemberRole, MemberState, Raft, Status};
+use switchboard_directory::{Command, FORMAT_14, MessageRule, RuleCommand, StoreChoice, scope};
+use switchboard_raft::Raft;
+use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::random;
+use switchboard_store::embedded::Host;
+use switchboard_wire::peer::Failure;
 
 use crate::leases::Leases;
 use crate::log::proposals::Proposals;
 use crate::log::replicated::ReplicatedDirectory;
 
-/// Interval of the comparison of the store with the members and the settings.
+/// Interval of the turns while entries are applied, or a duty fails.
 const TICK: Duration = Duration::from_millis(200);
 
-/// Entries by which a member may lag and still count as healthy. A new learner lags more.
-const LAG_MAX: u64 = 1000;
-
-/// Fitness of a member for the store, the best first. The store competes with the log for the disk,
-/// and no commit waits for a learner.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Fitness {
-    LastingLearner,
-    Follower,
-    Leader,
-    Unfit,
-}
-
-fn fitness(member: &Member, committed: u64, awaits_vote: bool) -> Fitness {
-    let keeps_up = member
-        .matched
-        .is_some_and(|matched| matched + LAG_MAX >= committed);
-
-    match (member.state, member.role) {
-        (MemberState::Leader, _) => Fitness::Leader,
-        _ if !keeps_up || member.loading || member.short.is_some() => Fitness::Unfit,
-        (MemberState::Following, MemberRole::Voter) => Fitness::Follower,
-        (MemberState::Following, MemberRole::Learner) if !awaits_vote => Fitness::LastingLearner,
-        _ => Fitness::Unfit,
+/// Command that stores a rule, with all that a first rule needs.
+pub(crate) fn put_rule(rule: Arc<MessageRule>, has_redis: bool) -> RuleCommand {
+    let generation = u64::from_le_bytes(
+        *random::secret()
+            .first_chunk()
+            .expect("a secret has 32 bytes"),
+    );
+    RuleCommand::Put {
+        rule,
+        generation,
+        store: StoreChoice::new(StoreChoice::NOBODY, has_redis),
     }
 }
 
-/// Means of the leader to choose a store.
-#[derive(Debug, Clone)]
-pub(crate) struct StoreChooser {
-    pub(crate) raft: Raft,
-    /// Whether this node is set to use Redis.
-    pub(crate) is_external: bool,
-}
-
-impl StoreChooser {
-    /// Command that stores a rule, with all that a first rule needs.
-    pub(crate) fn put(&self, rule: Arc<MessageRule>) -> RuleCommand {
-        let generation = u64::from_le_bytes(
-            *random::secret()
-                .first_chunk()
-                .expect("a secret has 32 bytes"),
-        );
-        RuleCommand::Put {
-            rule,
-            generation,
-            store: self.choose(None),
-        }
-    }
-
-    /// Store at the node of the `current` one while that is a member, or else at the fittest node.
-    fn choose(&self, current: Option<StoreChoice>) -> StoreChoice {
-        let nodes = self.fittest_first();
-        let stays = current
-            .map(|current| current.node)
-            .filter(|node| nodes.contains(node));
-        let node = stays
-            .or(nodes.first().copied())
-            .unwrap_or_else(|| self.raft.status().id);
-        StoreChoice::new(node, self.is_external).after(current)
-    }
-
-    pub(crate) fn is_member(&self, node: u64) -> bool {
-        let members = self.raft.status().members;
-        members.iter().any(|member| member.id == node)
-    }
-
-    /// Ids of the members, ordered by their fitness for the store.
-    pub(crate) fn fittest_first(&self) -> Vec<u64> {
-        let Status {
-            mut members,
-            committed,
-            ..
-        } = self.raft.status();
-
-        members.sort_by_cached_key(|member| {
-            fitness(
-                member,
-                committed.unwrap_or(0),
-                self.raft.awaits_vote(member.id),
-            )
-        });
-        members.iter().map(|member| member.id).collect()
-    }
+/// Node that has the only copy of the stored messages, if the store is not replicated yet.
+pub(crate) fn single_owner(state: &ReplicatedDirectory) -> Option<u64> {
+    let directory = state.read();
+    let store = directory.message_rules().store()?;
+    let is_single = !store.is_external && !directory.store_progress().is_replicated;
+    (is_single && store.node != StoreChoice::NOBODY).then_some(store.node)
 }
 
 /// Upkeep of the store and of the preset rule while this node leads.
 pub(crate) struct StoreUpkeep {
-    pub(crate) chooser: StoreChooser,
+    pub(crate) node: u64,
+    pub(crate) raft: Raft,
+    pub(crate) host: Arc<Host>,
     pub(crate) state: Arc<ReplicatedDirectory>,
     pub(crate) leases: Leases,
     pub(crate) proposals: Proposals,
     pub(crate) preset_rule: Option<Arc<MessageRule>>,
+    /// Whether the settings of this node name a Redis.
+    pub(crate) has_redis: bool,
+    pub(crate) warnings: LogThrottle,
 }
 
 impl StoreUpkeep {
     /// Does what is due, until the task is dropped.
     pub(crate) async fn run(self) {
         let mut turns = self.leases.turns(TICK, &self.state);
+        let mut rule_changes = self.state.rule_changes();
+        let mut leadership = self.raft.leadership();
         loop {
-            turns.next(self.missing_preset().is_some()).await;
-            if self.leases.table().leadership.is_some() {
+            let leads = leadership.borrow_and_update().is_some();
+            if leads {
                 self.store_preset().await;
-                self.correct_store().await;
+                self.serve_store().await;
+                self.host.sweep();
+            }
+
+            let has_work = self.missing_preset().is_some() || self.unserved_store().is_some();
+            tokio::select! {
+                biased;
+                Ok(()) = leadership.changed() => {}
+                Ok(()) = rule_changes.changed() => {}
+                () = turns.next(has_work) => {}
             }
         }
     }
@@ -135,94 +90,87 @@ impl StoreUpkeep {
 
     async fn store_preset(&self) {
         if let Some(rule) = self.missing_preset() {
-            self.propose(self.chooser.put(Arc::clone(rule))).await;
+            self.propose(put_rule(Arc::clone(rule), self.has_redis))
+                .await;
         }
     }
 
-    async fn correct_store(&self) {
-        let Some(former) = self.state.rules().store() else {
+    fn is_replicated(&self) -> bool {
+        self.state.read().store_progress().is_replicated
+    }
+
+    /// Embedded store, unless this node serves it.
+    fn unserved_store(&self) -> Option<StoreChoice> {
+        let store = self
+            .state
+            .rules()
+            .store()
+            .filter(|store| !store.is_external)?;
+        (store.node != self.node || !self.is_replicated()).then_some(store)
+    }
+
+    async fn serve_store(&self) {
+        let Some(former) = self.unserved_store() else {
             return;
         };
-        let store = self.chooser.choose(Some(former));
-        if store == former {
+
+        if !self.is_replicated()
+            && let Err(why) = self.replicate(former).await
+        {
+            if self.warnings.is_due() {
+                tracing::warn!(
+                    node = former.node,
+                    why,
+                    "the message store is not replicated yet"
+                );
+            }
             return;
         }
 
-        let command = RuleCommand::ChooseStore {
-            store,
-            former: Some(former),
-        };
-        if !self.propose(command).await {
-            return;
+        let node = self.node;
+        if former.node != node {
+            self.propose(RuleCommand::MoveStore { former, node }).await;
+        }
+    }
+
+    /// Brings the messages of the chosen node, if there is one, into the log.
+    async fn replicate(&self, store: StoreChoice) -> Result<(), String> {
+        // A member of an earlier release would end at the first entry.
+        if let Err(failure) = self.proposals.check_format(FORMAT_14) {
+            return Err(match failure {
+                Failure::Refused { why } => why,
+                _ => String::from("this node no longer leads"),
+            });
         }
 
-        if store.is_external != former.is_external {
-            let engine = if store.is_external {
-                "redis"
-            } else {
-                "embedded"
-            };
-            tracing::warn!(
-                engine,
-                "the message store follows --message-store of this leader; messages do not move"
-            );
-        } else if !store.is_external {
-            tracing::warn!(
-                former = former.node,
+        let is_member = self
+            .raft
+            .status()
+            .members
+            .iter()
+            .any(|member| member.id == store.node);
+        if store.node != StoreChoice::NOBODY && !is_member {
+            tracing::error!(
                 node = store.node,
-                "another node begins an empty message store, because the former is no member; `messages save \
-                 --data-dir` and `messages restore` bring its messages back from a sound disk"
+                "the only copy of the stored messages was on a node that has been replaced, so an \
+                 empty store begins; `switchboard messages restore` adds a backup of messages"
             );
+            let empty = RuleCommand::ChooseStore {
+                store: StoreChoice::new(StoreChoice::NOBODY, false),
+                former: Some(store),
+            };
+            self.propose(empty).await;
+            return Err(String::from("its node is no member"));
         }
+
+        let replicated = self.host.replicate(store.node).await;
+        replicated.map_err(|error| error.to_string())?;
+        tracing::info!("all directory nodes keep the message store from now on");
+        Ok(())
     }
 
-    /// Proposes a command, and returns whether it changed anything. The next turn tries again.
-    async fn propose(&self, command: RuleCommand) -> bool {
-        let decided = self.proposals.propose(Command::Rule(command)).await;
-        matches!(decided, Ok((_, Outcome::Rule(Ok(true)))))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use switchboard_raft::Addresses;
-
-    use super::*;
-
-    #[test]
-    fn only_members_that_answer_and_keep_up_are_fitter_than_the_leader() {
-        use {MemberRole::*, MemberState::*};
-        for (role, state, matched, awaits_vote, expected) in [
-            (
-                Learner,
-                Following,
-                Some(4000),
-                false,
-                Fitness::LastingLearner,
-            ),
-            (Learner, Following, Some(5000), true, Fitness::Unfit),
-            (Learner, Following, Some(3999), false, Fitness::Unfit),
-            (Learner, Silent, Some(5000), false, Fitness::Unfit),
-            (Voter, Following, Some(5000), true, Fitness::Follower),
-            (Voter, Following, None, false, Fitness::Unfit),
-            (Voter, Silent, Some(5000), false, Fitness::Unfit),
-            (Voter, Leader, None, false, Fitness::Leader),
-        ] {
-            let addresses = Addresses {
-                peer: String::new(),
-                api: String::new(),
-            };
-            let member = Member {
-                id: 1,
-                addresses,
-                role,
-                state,
-                short: None,
-                matched,
-                loading: false,
-                stall: None,
-            };
-            assert_eq!(fitness(&member, 5000, awaits_vote), expected, "{member:?}");
-        }
+    /// Proposes a command. After a failure, the next turn tries again.
+    async fn propose(&self, command: RuleCommand) {
+        let _ = self.proposals.propose(Command::Rule(command)).await;
     }
 }

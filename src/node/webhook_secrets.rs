@@ -15,7 +15,7 @@ use crate::log::replicated::ReplicatedDirectory;
 use crate::log::url_cipher::UrlCipher;
 
 /// Purpose of the derived encryption keys. A change makes all encrypted secrets unreadable.
-const PURPOSE: &str = "webhook secrets";
+pub(crate) const PURPOSE: &str = "webhook secrets";
 
 /// Interval of the search for secrets to encrypt.
 const EVERY: Duration = Duration::from_secs(1);

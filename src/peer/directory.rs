@@ -293,8 +293,7 @@ impl Directory {
             (
                 DirectoryRequest::Cluster
                 | DirectoryRequest::Loading
-                | DirectoryRequest::ServerEnds { .. }
-                | DirectoryRequest::StoreRestart,
+                | DirectoryRequest::ServerEnds { .. },
                 _,
             ) => "any node",
             _ => "leader",

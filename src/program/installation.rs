@@ -45,6 +45,35 @@ pub(crate) fn is_restored(dir: &Path) -> bool {
     dir.join("seed").exists()
 }
 
+/// Place of a restored state in the data directory of either role. Only that of `serve` has secrets
+/// or a folder for its node.
+pub(crate) fn restored_node_dir(dir: &Path) -> PathBuf {
+    let of_serve = [NODE_FOLDER, CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET];
+    if of_serve.iter().any(|name| dir.join(name).exists()) {
+        serve_node_dir(dir)
+    } else {
+        dir.to_owned()
+    }
+}
+
+/// Moves a state that was restored into the data directory of `serve` to the folder of its node.
+/// The seed goes last, so the next start finishes a move that was interrupted.
+pub(crate) fn adopt_restored(dir: &Path) -> io::Result<()> {
+    let node_dir = serve_node_dir(dir);
+    if !is_restored(dir) || is_restored(&node_dir) || is_data_dir(&node_dir) {
+        return Ok(());
+    }
+
+    switchboard_node::make_private(&node_dir)?;
+    for name in [switchboard_store::embedded::FOLDER, "seed"] {
+        if dir.join(name).try_exists()? {
+            std::fs::rename(dir.join(name), node_dir.join(name))?;
+            File::open(&node_dir)?.sync_all()?;
+        }
+    }
+    File::open(dir)?.sync_all()
+}
+
 /// Text of the new file with this name.
 pub(crate) fn new_secret(name: &str) -> String {
     let secret = if name == UPSTREAM_SECRET {

@@ -29,7 +29,7 @@ use crate::reattachments::Reattachments;
 use crate::recovery::backlog::MissedNotices;
 use crate::recovery::gateway_search::GatewaySearch;
 use crate::request::{PushRefused, PushRequest, PushResult};
-use crate::storage::store::{MessageStore, PAUSE_MAX};
+use crate::storage::store::{MessageStore, STORE_TIMEOUT};
 use crate::view::{VIEW_AGE_MAX, View};
 
 /// Longest wait for a young view, once for each outage. After it, pushes go to the known targets.
@@ -268,9 +268,9 @@ impl<V: View, L: Local> Router<V, L> {
             return self.route(requests, context, is_stale).await;
         }
 
-        // An append waits for the end of a pause of the store.
+        // An append waits for the election of a leader.
         let context = BatchContext {
-            deadline: context.deadline.extended(PAUSE_MAX),
+            deadline: context.deadline.extended(STORE_TIMEOUT),
             ..context
         };
         in_time(

@@ -1,10 +1,11 @@
 //! Gauges of the store's state and room. Each process asks the store itself, so that an alert needs
-//! no pushes, and also finds a single process that is cut off or has another engine.
+//! no pushes, and also finds a single process that is cut off or lacks the URL of Redis.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
+use switchboard_directory::StoreChoice;
 use switchboard_push::storage::store::state_of;
 use switchboard_push::view::View;
 use switchboard_runtime::{clock, random};
@@ -17,17 +18,27 @@ const EVERY: Duration = Duration::from_secs(2);
 
 /// Keeps the gauges up to date. They begin with the first message rule. After the removal of the
 /// last one no push needs the store, and no state is shown.
-pub(crate) async fn keep_updated<F>(
-    process: Arc<str>,
-    engine: &'static str,
-    view: Arc<dyn View>,
-    usage: impl Fn() -> F,
-) where
+pub(crate) async fn keep_updated<F>(process: Arc<str>, view: Arc<dyn View>, usage: impl Fn() -> F)
+where
     F: Future<Output = Result<Option<Usage>, StoreError>>,
 {
-    let mut is_shown = false;
+    let mut shown = None;
     loop {
-        if view.message_rules().apps().any(|app| !app.rules.is_empty()) {
+        let rules = view.message_rules();
+        let is_used = rules.apps().any(|app| !app.rules.is_empty());
+        let name = |store: StoreChoice| {
+            if store.is_external {
+                "redis"
+            } else {
+                "embedded"
+            }
+        };
+        let engine = rules.store().filter(|_| is_used).map(name);
+        if let Some(former) = shown.take_if(|former| Some(*former) != engine) {
+            show(&process, former, None, None);
+        }
+
+        if let Some(engine) = engine {
             let usage = usage().await;
             let ratio = usage
                 .as_ref()
@@ -35,14 +46,11 @@ pub(crate) async fn keep_updated<F>(
                 .and_then(Option::as_ref)
                 .and_then(used_ratio);
             show(&process, engine, Some(state_of(&usage)), ratio);
-            is_shown = true;
+            shown = Some(engine);
             sleep(random::jittered(EVERY, 0.2)).await;
             continue;
         }
 
-        if std::mem::take(&mut is_shown) {
-            show(&process, engine, None, None);
-        }
         clock::rest_tick().await;
     }
 }

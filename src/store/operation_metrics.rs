@@ -60,7 +60,7 @@ impl OperationMetrics {
         let (counter, why) = match error {
             None => (&self.ok, None),
             Some(StoreError::KeyReused) => (&self.key_reused, None),
-            Some(StoreError::Unavailable(why) | StoreError::Paused(why)) => {
+            Some(StoreError::Unavailable(why) | StoreError::NotServing(why)) => {
                 (&self.unavailable, Some(why))
             }
             Some(StoreError::Unknown(why)) => (&self.unknown, Some(why)),

@@ -70,8 +70,6 @@ pub mod session_stream;
 #[cfg(feature = "directory")]
 pub mod store_backup;
 #[cfg(feature = "directory")]
-pub mod store_copy;
-#[cfg(feature = "directory")]
 pub mod store_link;
 #[cfg(feature = "directory")]
 pub mod stored;

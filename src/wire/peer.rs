@@ -64,11 +64,6 @@ pub enum GroupChange {
         /// Id of the new leader.
         to: u64,
     },
-    /// Like `Remove`, but refused if the messages of the node's store can't go along.
-    RemoveKeepingStore {
-        /// Id of the node.
-        id: u64,
-    },
 }
 
 /// Answer to the [`RequestFrame`](super::request::RequestFrame) with the same id.
@@ -161,8 +156,8 @@ pub enum Answer {
     /// To `LastSeen`: times in ms since 1970, in order. `None` if the time is no longer retained,
     /// or never was.
     LastSeen(Vec<Option<u64>>),
-    /// To `StoreRestart`, and to changes that move the embedded store.
-    Store(super::store_copy::StoreAnswer),
+    /// Reserved number.
+    Reserved(Reserved),
     /// To `Loading` and `LoadingMembers`: ids of nodes, in order.
     Loading(Vec<u64>),
     /// To `ServerEnds`.

@@ -10,6 +10,7 @@ use switchboard_directory::{
 };
 use switchboard_runtime::net::framed::Frame;
 
+use super::frames::Reserved;
 use super::peer::{GroupChange, Who};
 
 /// Variants whose numbers stand on the wire as they are. The others follow [`LATER_REQUEST`], and
@@ -19,9 +20,9 @@ const FIRST_VARIANTS: u8 = 17;
 /// Marker before the number of each further variant.
 const LATER_REQUEST: u8 = 127;
 
-/// Request to a directory node. Every node answers `Cluster`, `Find`, `LastSeen`, `StoreRestart`,
-/// `Loading`, `ServerEnds`, `Memberships` and `Unreported`; only the leader answers the others. A
-/// new variant goes to the end.
+/// Request to a directory node. Every node answers `Cluster`, `Find`, `LastSeen`, `Loading`,
+/// `ServerEnds`, `Memberships` and `Unreported`; only the leader answers the others. A new variant
+/// goes to the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DirectoryRequest {
     /// Opens a session.
@@ -120,11 +121,11 @@ pub enum DirectoryRequest {
     /// Removes the app with this id. Answered with `Changed`; an unknown id is refused as
     /// `NoMember`.
     RemoveApp(Arc<str>),
-    /// Changes a message rule or the store. Answered with `Changed`; an unknown rule, app or node
-    /// is refused as `NoMember`.
+    /// Changes a message rule or the store. Answered with `Changed`; an unknown rule or app is
+    /// refused as `NoMember`.
     Rule(RuleRequest),
-    /// Asks whether the node with the embedded store has announced a stop.
-    StoreRestart,
+    /// Reserved number.
+    Reserved(Reserved),
     /// Attaches a session, or ends it with its stream. Answered with `Changed`, or with `Gone` if
     /// the process has no such session.
     Attachment(AttachmentCommand),
@@ -167,10 +168,17 @@ pub enum RuleRequest {
     Put(Arc<MessageRule>),
     /// Removes the rule with this stored name.
     Remove(Arc<str>),
-    /// Makes the directory node with this id the one with the embedded store.
-    MoveStore(u64),
-    /// Like `MoveStore`, but refused if the messages can't go along.
-    MoveKeepingStore(u64),
+    /// Reserved number.
+    Reserved2(Reserved),
+    /// Reserved number.
+    Reserved3(Reserved),
+    /// Begins an empty store with an engine, unless the cluster has a usable one with that engine.
+    UseEngine {
+        /// Whether the engine is Redis.
+        is_external: bool,
+        /// Whether the messages of the present store may be given up.
+        accepts_loss: bool,
+    },
 }
 
 /// Request with its number. Answers may come in any order.

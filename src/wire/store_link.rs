@@ -1,40 +1,46 @@
-//! Frames between a process and the node with the embedded message store.
+//! Frames between a process and the embedded message store of a directory node.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use switchboard_directory::Stream;
 
 use crate::frames::Reserved;
-use crate::store_backup::{Export, ExportPage, Import, ImportCounts};
-use crate::store_copy::{CopyRequest, CopyState};
-use crate::stored::{Append, Link, Page, Position, Read, StoreError, Usage};
+use crate::http::MessageStoreCompacted;
+use crate::store_backup::{Import, ImportCounts};
+use crate::stored::{Append, Link, Page, Read, StoreError, Usage};
 use crate::survey::{Survey, SurveyQuery};
 
-/// State of the store's file. A file that does not contain a reported state was rolled back.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Checkpoint {
-    /// Random id, drawn each time that the file is opened.
-    pub incarnation: u64,
-    /// Number of commits in that incarnation.
-    pub commit: u64,
-}
+/// Field of the frames that carries nothing.
+type Unused = [u64; 2];
 
 /// Request to the embedded store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreRequest {
     /// Number that the answer repeats.
     pub id: u64,
-    /// Latest checkpoint that the caller has received.
-    pub seen: Option<Checkpoint>,
+    unused: Option<Unused>,
     /// Work for the store.
     pub operation: StoreOperation,
 }
 
-/// Work for the embedded store.
+impl StoreRequest {
+    /// Request with this number.
+    pub fn new(id: u64, operation: StoreOperation) -> Self {
+        Self {
+            id,
+            unused: None,
+            operation,
+        }
+    }
+}
+
+/// Work for the embedded store. Every node answers `Disk`, `Erase` and `ReadSingleCopy`, and only
+/// the leader the others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreOperation {
-    /// Exchanges checkpoints, and nothing else.
+    /// Asks whether the node serves.
     Check,
     /// Reserved number.
     Reserved1(Reserved),
@@ -46,21 +52,37 @@ pub enum StoreOperation {
     Append(#[serde(with = "with_accounts")] Vec<Append>),
     /// Takes a step of a survey.
     Survey(SurveyQuery),
-    /// Reads a page of all messages.
-    Export(Export),
+    /// Reserved number.
+    Reserved6(Reserved),
     /// Inserts saved messages.
     Import(Vec<Import>),
     /// Reads the use of the room.
     Usage,
-    /// Begins, feeds or reports a copy of the store. Its answer has no valid checkpoint.
-    Copy(CopyRequest),
-    /// Finds the first message of a stream since the store was opened. Its answer has no valid
-    /// checkpoint.
+    /// Reserved number.
+    Reserved9(Reserved),
+    /// Asks where a stream stood before a restart. No node knows.
     FirstAppend {
         /// Key of the stream.
         key: Arc<str>,
-        /// Incarnation that has to precede the current one.
+        /// Number of the restart.
         after: u64,
+    },
+    /// Reads the free space of the node.
+    Disk,
+    /// Reads a page of the store that only this node has.
+    ReadSingleCopy {
+        /// Key after which the page begins.
+        after: Bytes,
+    },
+    /// Removes the records that are due, or else adds an entry without records to the log.
+    Pad {
+        /// Time since the erasure began, in ms. All rules from before that time apply.
+        age_ms: u64,
+    },
+    /// Rewrites the file of the node and purges its log, or asks whether that is done.
+    Erase {
+        /// Random id of the erasure.
+        id: u64,
     },
 }
 
@@ -89,8 +111,23 @@ mod with_accounts {
 pub struct StoreResponse {
     /// Number of the request.
     pub id: u64,
-    /// Outcome, with a checkpoint that includes it.
-    pub result: Result<(StoreOutcome, Checkpoint), StoreError>,
+    result: Result<(StoreOutcome, Unused), StoreError>,
+}
+
+impl StoreResponse {
+    /// Answer to the request with this number.
+    pub fn new(id: u64, result: Result<StoreOutcome, StoreError>) -> Self {
+        let result = result.map(|outcome| (outcome, Unused::default()));
+        Self { id, result }
+    }
+
+    /// Outcome of the request.
+    ///
+    /// # Errors
+    /// The reason why there is none.
+    pub fn into_result(self) -> Result<StoreOutcome, StoreError> {
+        self.result.map(|(outcome, _)| outcome)
+    }
 }
 
 /// Outcome of a [`StoreOperation`].
@@ -106,25 +143,66 @@ pub enum StoreOutcome {
     Deleted(u64),
     /// To `Survey`.
     Surveyed(Survey),
-    /// To `Export`.
-    Exported(ExportPage),
+    /// Reserved number.
+    Reserved5(Reserved),
     /// To `Import`.
     Imported(ImportCounts),
     /// To `Usage`.
     Usage(Usage),
-    /// To `Copy`.
-    Copy(CopyState),
+    /// Reserved number.
+    Reserved8(Reserved),
     /// To `FirstAppend`.
     FirstAppend(FirstAppend),
+    /// To `Disk`.
+    Disk(DiskSpace),
+    /// To `ReadSingleCopy`.
+    SingleCopy(SingleCopyPage),
+    /// To `Pad`: whether the log has got the entry.
+    Padded(bool),
+    /// To `Erase`: sizes of the file, once the erasure has ended.
+    Erased(Option<MessageStoreCompacted>),
 }
 
-/// First message of a stream since the store was opened.
+/// Place of a stream before a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FirstAppend {
-    /// The stream has got no message.
-    None,
-    /// The message follows this position.
-    After(Position),
-    /// The store does not know any more, or was opened more than once.
+    /// Reserved number.
+    Reserved0(Reserved),
+    /// Reserved number.
+    Reserved1(Reserved),
+    /// The store does not know.
     Unknown,
+}
+
+/// Space on the disk of a data directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskSpace {
+    /// Free bytes, as measured within the last second.
+    pub free: u64,
+    /// Bytes that the log needs free.
+    pub reserve: u64,
+}
+
+impl DiskSpace {
+    /// Free bytes beyond twice the reserve, which the store leaves to the log.
+    pub fn spare(&self) -> i128 {
+        i128::from(self.free) - 2 * i128::from(self.reserve)
+    }
+}
+
+/// Records of a store that only one node has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SingleCopyPage {
+    /// Records in the form of writes in the log.
+    pub writes: Bytes,
+    /// Whether no record follows.
+    pub is_last: bool,
+}
+
+impl SingleCopyPage {
+    /// Only page of a store without records.
+    pub const END: Self = Self {
+        writes: Bytes::new(),
+        is_last: true,
+    };
 }

@@ -191,7 +191,17 @@ pub enum StoreError {
     /// The key came with another digest before. Nothing was changed.
     #[error("the key was used for another message")]
     KeyReused,
-    /// The embedded store restarts, opens its file or finishes a move. Nothing was changed.
+    /// This node does not serve the embedded store, but it or another one soon may. Nothing was
+    /// changed.
     #[error("{0}")]
-    Paused(String),
+    NotServing(String),
+}
+
+impl StoreError {
+    /// Refusal by a node that has lost the leadership.
+    pub fn no_leader(node: u64) -> Self {
+        Self::NotServing(format!(
+            "the message store needs a leader with a majority of the directory nodes, and node {node} is none"
+        ))
+    }
 }

@@ -222,20 +222,11 @@ impl Site {
         .await
     }
 
-    /// Puts a store for all inboxes on this host.
-    async fn open_store(&self, host: u64) {
-        self.succeed(
-            Method::PUT,
-            "/v1/message-rules/inboxes",
-            Some(&json!({ "users": ["*"] })),
-        )
-        .await;
-        self.succeed(
-            Method::PUT,
-            "/v1/message-store",
-            Some(&json!({ "node": self.id(host) })),
-        )
-        .await;
+    /// Opens a store for all inboxes.
+    async fn open_store(&self) {
+        let rule = json!({ "users": ["*"] });
+        self.succeed(Method::PUT, "/v1/message-rules/inboxes", Some(&rule))
+            .await;
     }
 
     /// Pushes to `ann` at `gw-1`, until `gw-2` writes the message.
@@ -320,7 +311,7 @@ async fn pushes_and_reads_reach_their_process_when_its_stale_name_is_right_again
     site.start_gateway(two, &[]).await;
     site.cluster.wait_ready().await;
     site.cluster.wait_for_key(&site.cluster.http).await;
-    site.open_store(keeper).await;
+    site.open_store().await;
     let (mut ann, api) = (
         site.cluster.connect("gw-2", "ann").await,
         site.cluster.gateway("gw-1").api(),
@@ -331,13 +322,6 @@ async fn pushes_and_reads_reach_their_process_when_its_stale_name_is_right_again
     );
     let live = http
         .post(&api, "/v1/users/ann/push", json!({ "data": "astray" }))
-        .await;
-    let stored = http
-        .post(
-            &api,
-            "/v1/users/bob/push",
-            json!({ "data": "astray", "store": true }),
-        )
         .await;
     let read = http.get(&api, &of_keeper).await;
 
@@ -351,13 +335,7 @@ async fn pushes_and_reads_reach_their_process_when_its_stale_name_is_right_again
         "{}",
         live.body
     );
-    assert_eq!(
-        (stored.status, read.status),
-        (503, 503),
-        "{} {}",
-        stored.body,
-        read.body
-    );
+    assert_eq!(read.status, 503, "{}", read.body);
 }
 
 /// Takes all names and the leader away, after which everything has to work.
@@ -369,7 +347,7 @@ async fn lose_names_and_leader(mut site: Site) {
     fs::remove_file(site.cluster.file(&format!("host-{keeper}.log"))).unwrap();
     site.start_node(keeper).await;
     site.cluster.wait_ready().await;
-    site.open_store(keeper).await;
+    site.open_store().await;
     let knows = |process: &Process, host: u64| {
         process
             .log()

@@ -128,7 +128,7 @@ impl Model {
                     }
                     Outcome::WebhookPut(put)
                 }
-                Command::App(_) | Command::SealUrl { .. } => {
+                Command::App(_) | Command::SealUrl { .. } | Command::WriteStore(_) => {
                     unreachable!("these are not generated")
                 }
                 Command::ForgetGateways { names } => {

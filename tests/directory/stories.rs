@@ -521,6 +521,7 @@ fn applied_text(revision: u64, applied: &Applied) -> String {
             Outcome::WebhookPut(Err(error)) => writeln!(text, "refused: {error}"),
             Outcome::WebhookRemoved(existed) => writeln!(text, "removed: {existed}"),
             Outcome::WebhookReported(taken) => writeln!(text, "noted: {taken}"),
+            Outcome::StoreWritten(counts) => writeln!(text, "written: {counts}"),
             Outcome::Form4Adopted => writeln!(text, "form 4"),
             Outcome::TokensRevoked(Ok(Revocation {
                 issued_before_ms,

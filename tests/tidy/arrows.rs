@@ -428,7 +428,7 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 29] = [
     ("app_secrets", &["log"]),
     ("app_upkeep", &["app_secrets", "leases", "log"]),
     ("store_choice", &["leases", "log"]),
-    ("store_move", &["log", "store_choice"]),
+    ("backup_file", &[]),
     (
         "requests",
         &[
@@ -438,7 +438,6 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 29] = [
             "leases",
             "log",
             "store_choice",
-            "store_move",
             "webhook_secrets",
         ],
     ),
@@ -461,7 +460,7 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 29] = [
         "api",
         &["ends", "feed", "log", "readiness", "requests", "watchdog"],
     ),
-    ("backup_schedule", &["api", "log"]),
+    ("backup_schedule", &["api", "backup_file", "log"]),
     (
         "settings",
         &[
@@ -475,7 +474,17 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 29] = [
     ("upkeep", &["leases", "log"]),
     ("gauges", &["app_secrets", "changes", "log", "readiness"]),
     ("destinations", &["log"]),
-    ("offline", &["backup_schedule", "changes", "log"]),
+    (
+        "offline",
+        &[
+            "app_secrets",
+            "backup_file",
+            "backup_schedule",
+            "changes",
+            "log",
+            "webhook_secrets",
+        ],
+    ),
     // For simulations, for jepsen/fuzz and for tests.
     ("probe", &["log", "settings"]),
     ("fuzz", &["log"]),
@@ -502,7 +511,6 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 29] = [
             "requests",
             "settings",
             "store_choice",
-            "store_move",
             "upkeep",
             "watchdog",
             "webhook_secrets",
@@ -718,6 +726,7 @@ pub(crate) const RAFT_ARROWS: [(&str, &[&str]); 35] = [
             "entry",
             "layout",
             "log_throttle",
+            "machine",
             "membership_version",
             "settings",
             "snapshot",

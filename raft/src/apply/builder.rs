@@ -14,7 +14,7 @@ use super::{Snapshot, snapshot_error};
 use crate::blocking;
 use crate::counters::ReplicaCounters;
 use crate::entry::TypeConfig;
-use crate::machine::FrozenState;
+use crate::machine::{FrozenState, StateMachine, sync_files};
 use crate::snapshot::{Head, SnapshotFile, Snapshots};
 
 /// First pause after a snapshot found no space. The pause doubles with every attempt, because
@@ -27,6 +27,7 @@ const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Writes a frozen state to a snapshot file, while the machine applies further entries.
 pub(crate) struct Builder {
     pub(super) head: Head,
+    pub(super) machine: Arc<dyn StateMachine>,
     pub(super) frozen: Mutex<Option<Box<dyn FrozenState>>>,
     pub(super) snapshots: Arc<Snapshots>,
     pub(super) counters: Arc<ReplicaCounters>,
@@ -44,6 +45,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             .take();
         let mut frozen =
             frozen.ok_or_else(|| io::Error::other("a frozen state is written once"))?;
+
+        // The snapshot lets the log go.
+        sync_files(&*self.machine).await?;
 
         // Waits until there is space for a snapshot as large as the last one and a quarter more, so
         // that a snapshot that is begun can be finished.

@@ -16,7 +16,7 @@ use super::{Progress, apply_entry, panicked};
 use crate::blocking;
 use crate::entry::Entry;
 use crate::log::LogReader;
-use crate::machine::StateMachine;
+use crate::machine::{StateMachine, sync_files};
 use crate::snapshot::SnapshotFile;
 use crate::tasks::Tasks;
 
@@ -88,6 +88,12 @@ impl Loader {
             let outcome = match step {
                 Step::Restore(snapshot) => self.restore(snapshot).await,
                 Step::Replay(range) => self.replay(range).await.map_err(LoadError::State),
+            };
+
+            // A member that leads must be able to use its files at once.
+            let outcome = match outcome {
+                Ok(()) => sync_files(&*self.machine).await.map_err(LoadError::State),
+                failed => failed,
             };
 
             if self.tasks.is_stopped() {

@@ -30,15 +30,15 @@ use super::identity::Identity;
 use crate::disk::space::SpaceMonitor;
 use crate::disk::sync_dir;
 use crate::entry::{LeaderId, LogId, MemberRecord, SnapshotMeta, StoredMembership};
-use crate::machine::{FrozenState, StateMachine};
+use crate::machine::FrozenState;
 use crate::member_history::MemberHistory;
 use crate::settings::{Addresses, NodeId, Settings};
 use crate::snapshot::{self, Head, SnapshotFile, Snapshots};
 
 const NAME: &str = "seed";
 
-/// Writes a seed into a directory, which must be empty or missing. Blocks until the seed is
-/// durable.
+/// Writes a seed into a directory, which must be missing, or empty except for `application_dirs`.
+/// Blocks until the seed is durable.
 ///
 /// `cluster_id` must be new, and `index` above every index of the cluster that the state comes
 /// from. [`StateMachine::restore`](crate::StateMachine::restore) must accept the frozen state at
@@ -48,13 +48,19 @@ const NAME: &str = "seed";
 /// `DirectoryNotEmpty`, or an error of the disk. Nothing is left behind but an empty directory.
 pub fn write_seed(
     dir: &Path,
+    application_dirs: &[&str],
     cluster: &str,
     cluster_id: u64,
     index: u64,
     frozen: &dyn FrozenState,
 ) -> io::Result<()> {
     super::make_private(dir)?;
-    if std::fs::read_dir(dir)?.next().is_some() {
+    let is_expected = |entry: std::fs::DirEntry| {
+        application_dirs
+            .iter()
+            .any(|name| entry.file_name() == *name)
+    };
+    if !std::fs::read_dir(dir)?.all(|entry| entry.is_ok_and(is_expected)) {
         return Err(io::Error::new(
             io::ErrorKind::DirectoryNotEmpty,
             format!("{} is not empty", dir.display()),
@@ -75,34 +81,6 @@ pub fn write_seed(
         history,
     };
     store(dir, &head, frozen)
-}
-
-/// Replaces the state of a seed with which no node has begun yet, and otherwise does nothing.
-/// `machine` gets the present state before `revised` is called. Blocks.
-///
-/// # Errors
-/// If another process uses the directory, or the seed can't be read or written.
-pub fn revise_seed<S: FrozenState>(
-    dir: &Path,
-    machine: &dyn StateMachine,
-    revised: impl FnOnce() -> S,
-) -> Result<(), StartError> {
-    let Some(seed) = Seed::find(dir)? else {
-        return Ok(());
-    };
-    let _lock = super::lock(dir)?;
-    if Identity::load(dir)?.is_some() {
-        return Ok(());
-    }
-
-    let stored = seed
-        .file
-        .restore(machine)
-        .and_then(|()| store(dir, &seed.file.head, &revised()));
-    stored.map_err(|source| StartError::Io {
-        path: seed.path,
-        source,
-    })
 }
 
 /// Writes the file of a seed atomically.

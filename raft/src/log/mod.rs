@@ -382,6 +382,19 @@ impl LogReader {
         self.shared.write_commit_mark();
     }
 
+    /// Waits until the files of all purged entries are removed.
+    pub(crate) async fn await_removals(&self) -> io::Result<()> {
+        let closed = || io::Error::other("the log is closed");
+        // An engine removes files after the flush of their purge, and before the next one.
+        for _ in 0..2 {
+            let (to, done) = oneshot::channel();
+            let operations = self.shared.operations.upgrade().ok_or_else(closed)?;
+            operations.send(Operation::Sync(to)).map_err(|_| closed())?;
+            done.await.map_err(|_| closed())??;
+        }
+        Ok(())
+    }
+
     /// Recent duration of a flush.
     pub(crate) fn flush_delay(&self) -> Duration {
         self.shared.counters.flush.estimate()

@@ -17,6 +17,8 @@ pub(super) enum Operation {
     TruncateAfter(Option<DiskLogId>, OutcomeSender),
     Purge(DiskLogId),
     Committed(DiskLogId),
+    /// Makes all earlier operations durable.
+    Sync(OutcomeSender),
     /// Closes the engine. Dropping every sender does the same.
     Close,
     /// Stalls the disk until the other end is dropped.

@@ -392,6 +392,10 @@ impl Writer {
                 self.written = self.written.max(upto.index + 1);
             }
             Operation::Committed(id) => mark_committed(log, Some(id))?,
+            Operation::Sync(to) => {
+                batch.waiting.push(FlushWaiter::Caller(to));
+                batch.must_sync = true;
+            }
             Operation::Close => {
                 batch.must_sync = true;
                 batch.close = true;
@@ -411,7 +415,7 @@ impl Writer {
 fn refuse(operation: Operation, error: &io::Error) -> bool {
     let failed = Err(copy_error(error));
     match operation {
-        Operation::Vote(_, to) | Operation::TruncateAfter(_, to) => {
+        Operation::Vote(_, to) | Operation::TruncateAfter(_, to) | Operation::Sync(to) => {
             FlushWaiter::Caller(to).answer(&failed)
         }
         Operation::Append(_, callback) => FlushWaiter::Append(callback).answer(&failed),

@@ -15,6 +15,7 @@ use crate::compaction::LaggingMembers;
 use crate::disk::pressure::DiskPressure;
 use crate::elections::Elections;
 use crate::entry::LogId;
+use crate::machine::StateMachine;
 use crate::membership_version::MembershipVersion;
 use crate::settings::{Addresses, Formats, Limits, NodeId};
 use crate::stalls::Stalls;
@@ -35,6 +36,7 @@ pub(crate) struct LocalMember {
     pub(crate) peer_formats: PeerFormats,
     pub(crate) limits: Limits,
     pub(crate) connect: Arc<dyn Connect>,
+    pub(crate) machine: Arc<dyn StateMachine>,
     pub(crate) addresses: AddressBook,
     pub(crate) pacing: Pacing,
     pub(crate) decoder: Decoder,

@@ -33,7 +33,15 @@ async fn seeded() -> Cluster {
     let machine = Registers::default();
     restore(&fs::read(&file).unwrap(), &machine).unwrap();
     let next = Cluster::new([1]);
-    write_seed(&next.data_dir(1), "test", NEW_ID, BASE, &*machine.freeze()).unwrap();
+    write_seed(
+        &next.data_dir(1),
+        &[],
+        "test",
+        NEW_ID,
+        BASE,
+        &*machine.freeze(),
+    )
+    .unwrap();
     next
 }
 
@@ -236,6 +244,7 @@ async fn a_seed_grows_only_where_it_was_meant_to() {
     other.leader().await;
     let again = write_seed(
         &other.data_dir(1),
+        &[],
         "test",
         NEW_ID,
         BASE,

@@ -5,7 +5,7 @@ use switchboard_wire::http::Member;
 use switchboard_wire::process_report::StalledPart;
 
 use super::facts::{Facts, is_silent};
-use super::finding::{Finding, NO_NEW_CLIENTS, NO_WRITES, STORED_PUSHES_FAIL, Subject};
+use super::finding::{Finding, NO_NEW_CLIENTS, NO_WRITES, Subject};
 use super::phrases::{counted, listed, node_name, sentence, size};
 use super::store;
 
@@ -21,26 +21,18 @@ pub(super) fn of(facts: &Facts) -> Vec<Finding> {
         .iter()
         .filter(|it| is_absent(facts, it))
         .collect();
-    let holder = silent
-        .iter()
-        .copied()
-        .find(|it| Some(it.id) == store::node(facts));
     let mut findings = Vec::new();
 
     if !facts.has_majority() {
-        findings.push(lost_majority(facts, &silent, holder));
-        findings.extend(store::of(facts).filter(|_| holder.is_none()));
+        findings.push(lost_majority(facts, &silent));
+        findings.extend(store::of(facts).filter(|_| !store::is_embedded(facts)));
         findings.extend(facts.members().iter().filter_map(|it| stalled(facts, it)));
         return findings;
     }
 
     findings.extend(no_writes(facts));
-    if let Some(holder) = holder.filter(|_| store::is_down(facts)) {
-        findings.push(silent_store(facts, &silent, holder));
-    } else {
-        findings.extend(store::of(facts));
-        findings.extend(silent_nodes(facts, &silent, holder));
-    }
+    findings.extend(store::of(facts));
+    findings.extend(silent_nodes(facts, &silent));
     findings.extend(facts.members().iter().filter_map(|it| of_node(facts, it)));
     findings
 }
@@ -78,7 +70,7 @@ fn restart(silent: &[&Member]) -> String {
     format!("Start {} again.", listed(names.iter().map(String::as_str)))
 }
 
-fn lost_majority(facts: &Facts, silent: &[&Member], holder: Option<&Member>) -> Finding {
+fn lost_majority(facts: &Facts, silent: &[&Member]) -> Finding {
     let finding = Finding::new(Subject::Nodes, NO_MAJORITY, "The directory has no majority")
         .bad(NO_NEW_CLIENTS);
     let cluster = match &facts.cluster {
@@ -93,12 +85,7 @@ fn lost_majority(facts: &Facts, silent: &[&Member], holder: Option<&Member>) -> 
 
     let answering = facts.voters().filter(|it| !is_silent(it)).count();
     let voters = counted(facts.voters().count() as u64, "directory node");
-    let stored = holder.map(|it| {
-        format!(
-            " Stored pushes fail, because node {} has the message store.",
-            it.id
-        )
-    });
+    let stored = store::is_embedded(facts).then_some(" Stored pushes fail.");
     let remedy = if !cluster.loading.is_empty() {
         String::from("Nodes load their state, and can lead only after that. Restart none of them.")
     } else if silent.is_empty() {
@@ -145,35 +132,17 @@ fn no_writes(facts: &Facts) -> Option<Finding> {
     Some(finding.bad(NO_NEW_CLIENTS).text(text).remedy(remedy))
 }
 
-fn silent_store(facts: &Facts, silent: &[&Member], holder: &Member) -> Finding {
-    let id = holder.id;
-    let name = node_name(holder);
-    let title = format!("Stored messages are down: node {name} has the store, and does not answer");
-
-    Finding::new(Subject::Nodes, "store_node_silent", title)
-        .bad(STORED_PUSHES_FAIL)
-        .text(format!(
-            "Other pushes and lookups still work. {}",
-            margin(facts)
-        ))
-        .remedy(format!(
-            "{} Only if the disk of node {id} is lost, run `switchboard members remove {id}`. \
-             Another node then begins an empty store.",
-            restart(silent)
-        ))
-}
-
-fn silent_nodes(facts: &Facts, silent: &[&Member], holder: Option<&Member>) -> Option<Finding> {
+fn silent_nodes(facts: &Facts, silent: &[&Member]) -> Option<Finding> {
     let names: Vec<String> = silent.iter().map(|it| node_name(it)).collect();
     let title = match &names[..] {
         [] => return None,
         [name] => format!("Directory node {name} does not answer"),
         _ => format!("Directory nodes {} do not answer", names.join(", ")),
     };
-    let effect = match holder {
-        Some(holder) => format!("Node {} has the message store. ", holder.id),
-        None if working_voters(facts) < facts.quorum() => String::new(),
-        None => String::from("Clients are not affected now. "),
+    let effect = if working_voters(facts) < facts.quorum() {
+        String::new()
+    } else {
+        String::from("Clients are not affected now. ")
     };
 
     let finding = Finding::new(Subject::Nodes, "node_silent", title);

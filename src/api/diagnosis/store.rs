@@ -1,6 +1,6 @@
 //! Findings about the message store. A store that no rule needs has none.
 
-use switchboard_wire::http::{MessageStoreReport, StoreState};
+use switchboard_wire::http::{MessageStoreReport, StoreEngine, StoreState};
 
 use super::facts::Facts;
 use super::finding::{Finding, STORED_PUSHES_FAIL, Subject};
@@ -16,15 +16,9 @@ fn needed(facts: &Facts) -> Option<&MessageStoreReport> {
     store.filter(|store| store.place.engine.is_some() && store.in_use != Some(false))
 }
 
-/// Directory node whose failure stops stored pushes.
-pub(super) fn node(facts: &Facts) -> Option<u64> {
-    needed(facts)?.place.node
-}
-
-/// Whether this process gets no answer from the store.
-pub(super) fn is_down(facts: &Facts) -> bool {
-    let state = needed(facts).and_then(|store| store.state);
-    matches!(state, Some(StoreState::Unavailable | StoreState::Unknown))
+/// Whether stored pushes need a majority of the directory nodes.
+pub(super) fn is_embedded(facts: &Facts) -> bool {
+    needed(facts).is_some_and(|store| store.place.engine == Some(StoreEngine::Embedded))
 }
 
 pub(super) fn of(facts: &Facts) -> Option<Finding> {
@@ -37,9 +31,9 @@ pub(super) fn of(facts: &Facts) -> Option<Finding> {
     }
 
     let store = needed(facts)?;
-    let name = match store.place.node {
-        Some(node) => format!("The message store on node {node}"),
-        None => String::from("The message store in Redis"),
+    let name = match store.place.engine {
+        Some(StoreEngine::Redis) => "The message store in Redis",
+        _ => "The message store",
     };
     let finding = |kind, state| {
         let text = sentence(store.message.as_deref().unwrap_or_default());
@@ -47,7 +41,6 @@ pub(super) fn of(facts: &Facts) -> Option<Finding> {
     };
 
     Some(match store.state.unwrap_or(StoreState::Unknown) {
-        StoreState::Paused => finding("store_paused", "is paused").effect("Stored pushes wait"),
         StoreState::Full => finding("store_full", "is full").bad(STORED_PUSHES_FAIL),
         StoreState::Unavailable => {
             finding("store_unavailable", "is unavailable").bad(STORED_PUSHES_FAIL)

@@ -214,7 +214,6 @@ fn limits_of_rules(schema: &str) -> Vec<(&'static str, Value)> {
             let grace = within(0..=PRESENCE_GRACE_MS_MAX, MEMBER_GRACE_MS_DEFAULT);
             vec![("topics", topics), ("grace_ms", grace)]
         }
-        "MessageStoreBody" => vec![("node", json!({"minimum": 1}))],
         _ => Vec::new(),
     }
 }

@@ -2,20 +2,19 @@
 
 use axum::extract::{Request, State};
 use axum::handler::Handler;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::StatusCode;
 use axum::response::Response;
 use switchboard_directory::Revision;
 use switchboard_directory::Role;
 use switchboard_directory::limits::TEXT_BYTES_MAX;
 use switchboard_wire::http::{
-    AddMemberBody, Applied, LeaderAnswer, MemberAnswer, MemberRemoved, MemberRole,
-    TransferLeaderBody,
+    AddMemberBody, Applied, LeaderAnswer, MemberAnswer, MemberRole, TransferLeaderBody,
 };
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, GroupChange};
 use switchboard_wire::request::DirectoryRequest;
 
-use super::admin_changes::{self, refused};
-use super::store_moves::{self, ChangeWithStore, StoreOutcome};
+use super::admin_changes::refused;
+
 use crate::answer::RevisionHeaders;
 use crate::audit::AuditTarget;
 use crate::extract::request::{self, Segment};
@@ -42,9 +41,9 @@ pub(crate) const ROUTES: &[Route] = &[
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("member.remove"),
-        parameters: &[parameter::MEMBER, store_moves::KEEP_MESSAGES],
-        description: "If the node has the embedded message store, that moves first, and the answer waits for it.",
-        answers: &[Success::json::<MemberRemoved>(200, "The node is removed.")],
+        parameters: &[parameter::MEMBER],
+
+        answers: &[Success::json::<MemberAnswer>(200, "The node is removed.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
         ..Route::new("DELETE", "/v1/cluster/members/{id}", |request, api| {
             remove.call(request, api)
@@ -136,47 +135,18 @@ async fn promote(State(api): State<Api>, id: Segment) -> Result<Response, Error>
 }
 
 /// `DELETE /v1/cluster/members/{id}`
-async fn remove(
-    State(api): State<Api>,
-    id: Segment,
-    headers: HeaderMap,
-) -> Result<Response, Error> {
+async fn remove(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
     let id = member_id(&id)?;
-    let mut outcome = store_moves::earlier_loss(&api, id)
-        .await
-        .map(StoreOutcome::Lost);
-
-    let change = ChangeWithStore::remove(&api, id, store_moves::keeps_messages(&headers)?).await?;
-    let revision = change.revision;
-
-    if change.loss.is_some() || change.former.is_some_and(|store| store.node == id) {
-        // A move looks like a loss until this process has applied the change.
-        if change.loss.is_none() && !change.outcome(&api, id).is_moved() {
-            admin_changes::until_applied(&api, revision).await;
-        }
-        outcome = Some(change.outcome(&api, id));
-        store_moves::until_replaced(&api, id).await;
-        change.check_kept(&api)?;
-    }
-
-    let messages_kept = outcome.as_ref().map(StoreOutcome::is_moved);
-    let message = outcome.map(|outcome| match outcome {
-        StoreOutcome::Moved { node } => {
-            format!("the message store has moved to node {node} with all its messages")
-        }
-        StoreOutcome::Lost(loss) => loss,
-    });
-    let member = MemberAnswer {
+    let revision = change(&api, GroupChange::Remove { id })
+        .await?
+        .map_err(refused)?;
+    Ok(member(
+        StatusCode::OK,
         id,
-        role: MemberRole::Removed,
+        MemberRole::Removed,
         revision,
-        message,
-    };
-    let answer = MemberRemoved {
-        member,
-        messages_kept,
-    };
-    Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
+        None,
+    ))
 }
 
 /// `POST /v1/cluster/transfer-leader`

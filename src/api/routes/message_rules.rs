@@ -211,7 +211,7 @@ fn details(rule: &MessageRule) -> MessageRuleDetails {
     }
 }
 
-fn store_details(store: Option<StoreChoice>) -> MessageStoreDetails {
+pub(super) fn store_details(store: Option<StoreChoice>) -> MessageStoreDetails {
     MessageStoreDetails {
         engine: store.map(|store| {
             if store.is_external {
@@ -221,7 +221,7 @@ fn store_details(store: Option<StoreChoice>) -> MessageStoreDetails {
             }
         }),
         node: store
-            .filter(|store| !store.is_external)
+            .filter(|store| !store.is_external && store.node != StoreChoice::NOBODY)
             .map(|store| store.node),
     }
 }

@@ -36,7 +36,7 @@ pub(crate) mod session_bodies;
 pub(crate) mod sessions;
 mod shared_urls;
 pub(crate) mod state;
-pub(crate) mod store_moves;
+pub(crate) mod store_changes;
 mod store_report;
 pub(crate) mod sync;
 pub(crate) mod topic_users;

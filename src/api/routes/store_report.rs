@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_push::storage::store::{MessageStore, state_of};
-use switchboard_wire::http::{MessageStoreReport, StoreState};
+use switchboard_wire::http::{MessageStoreReport, StoreEngine, StoreState};
 use switchboard_wire::stored::Usage;
 
 /// Asks the store, and adds the answer or its absence to a report that names the store.
@@ -13,16 +13,16 @@ pub(super) async fn complete(
     store: &dyn MessageStore,
     within: Duration,
 ) {
-    let holder = report
-        .place
-        .node
-        .map_or_else(|| String::from("Redis"), |node| format!("node {node}"));
+    let holder = match report.place.engine {
+        Some(StoreEngine::Redis) => "Redis",
+        _ => "the leader of the directory",
+    };
 
     let Ok(usage) = Deadline::after(within).limit(store.usage()).await else {
         let ms = within.as_millis();
         report.state = Some(StoreState::Unknown);
         report.message = Some(format!(
-            "{holder} has the message store, and did not answer within {ms} ms; check that it runs, and look at its \
+            "{holder} serves the message store, and did not answer within {ms} ms; check that it runs, and look at its \
              disk and at the network to it"
         ));
         return;

@@ -79,12 +79,11 @@ pub enum RuleCommand {
         /// If set, replaces only this store; a later choice stays.
         former: Option<StoreChoice>,
     },
-    /// Records that the embedded store is at another node with all its messages. It keeps its
-    /// generation.
+    /// Records that another node serves the embedded store, which keeps its generation.
     MoveStore {
         /// Store that has moved; a later choice stays.
         former: StoreChoice,
-        /// Node with the copy.
+        /// Node that serves from now on.
         node: u64,
     },
 }

@@ -113,12 +113,6 @@ pub(crate) enum CursorPlace {
         reason: GapReason,
         last: u32,
     },
-    /// The store restarts. The stream begins before `last` of the newest messages, and no later
-    /// than the incarnation `stopped` has ended.
-    Awaited {
-        stopped: u64,
-        last: u32,
-    },
 }
 
 /// Stream that begins for a client.
@@ -174,8 +168,6 @@ pub(crate) enum CheckResult {
     Messages(Vec<(Arc<PushTail>, bool)>, u64),
     /// The stream goes on after a gap, at this position.
     Gap(Position),
-    /// The awaited place is this position.
-    Start(Position),
     /// The check has asked nobody.
     Skipped,
     /// The store has not answered.
@@ -270,7 +262,6 @@ impl Cursors {
             (Start::Last(_), CursorPlace::At(position)) => {
                 (Phase::CatchingUp { recovered: true }, position.offset)
             }
-            (Start::Now, CursorPlace::Awaited { .. }) => (Phase::Starting, 0),
             _ => (Phase::CatchingUp { recovered: true }, 0),
         };
         let cursor = Cursor {
@@ -500,12 +491,9 @@ impl Cursors {
 
     /// Whether a stream has begun without a position of the client, and has had no `synced` yet.
     pub(crate) fn awaits_position(&self) -> bool {
-        let is_new = |cursor: &Cursor| {
-            matches!(cursor.place, CursorPlace::Awaited { .. }) || cursor.floor > 0
-        };
         self.cursors
             .iter()
-            .any(|cursor| cursor.phase != Phase::Live && is_new(cursor))
+            .any(|cursor| cursor.phase != Phase::Live && cursor.floor > 0)
     }
 
     /// Takes the next question that is due.
@@ -565,14 +553,6 @@ impl Cursors {
                 }
                 cursor.goal = None;
                 cursor.need = Some(Need::Fresh);
-            }
-            CheckResult::Start(position) => {
-                cursor.place = CursorPlace::At(position);
-                cursor.floor = position.offset;
-                cursor.need = Some(Need::Fresh);
-                if cursor.phase == Phase::Starting {
-                    cursor.finish(&mut notices);
-                }
             }
             CheckResult::Failed => {
                 self.early_bytes -= cursor.drop_early(u64::MAX);
@@ -634,7 +614,7 @@ impl Cursor {
             .min_by_key(|position| position.offset);
         match (self.place, first) {
             (CursorPlace::Unknown { .. }, Some(first)) => self.skip_to(first, notices),
-            (CursorPlace::Unknown { .. } | CursorPlace::Awaited { .. }, _) => {}
+            (CursorPlace::Unknown { .. }, _) => {}
             (CursorPlace::At(_), _) => self.finish(notices),
         }
     }
@@ -660,7 +640,6 @@ impl Cursor {
         let reason = match std::mem::replace(&mut self.place, CursorPlace::At(position)) {
             CursorPlace::At(_) => GapReason::Lost,
             CursorPlace::Unknown { reason, .. } => reason,
-            CursorPlace::Awaited { .. } => GapReason::NoPosition,
         };
 
         if self.phase != Phase::Live {

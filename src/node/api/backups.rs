@@ -1,10 +1,12 @@
-//! Snapshots and backups on request. A backup is the file of a snapshot, sent to the caller.
+//! Snapshots and backups on request. A backup is the file of a snapshot, followed by a copy of the
+//! embedded message store if the cluster has one.
 
 use std::sync::Arc;
 
-use futures_util::StreamExt;
+use futures_util::{StreamExt, stream};
 use switchboard_api::{Backup, StateError};
 use switchboard_raft::{Raft, SnapshotError};
+use switchboard_store::embedded::{Engine, StoreCopy};
 use switchboard_wire::http::SnapshotTaken;
 use tokio::sync::Semaphore;
 
@@ -16,13 +18,15 @@ const CONCURRENT_MAX: usize = 2;
 #[derive(Debug, Clone)]
 pub(crate) struct Backups {
     raft: Raft,
+    store: Engine,
     permits: Arc<Semaphore>,
 }
 
 impl Backups {
-    pub(crate) fn new(raft: Raft) -> Self {
+    pub(crate) fn new(raft: Raft, store: Engine) -> Self {
         Self {
             raft,
+            store,
             permits: Arc::new(Semaphore::new(CONCURRENT_MAX)),
         }
     }
@@ -64,8 +68,14 @@ impl Backups {
             .bytes()
             .map_err(|error| StateError::Unavailable(format!("the snapshot: {error}")))?;
 
+        // The copy is at least as new as the snapshot, so it has all that the snapshot counts on.
+        let messages = self.store.export().await;
+        let messages = messages.map_err(|error| StateError::Unavailable(error.to_string()))?;
+        let bytes = bytes + messages.as_ref().map_or(0, StoreCopy::bytes);
+        let messages = stream::iter(messages).flat_map(StoreCopy::parts);
+
         // When a reader disconnects, the parts are dropped, and the permit with them.
-        let parts = backup.parts().map(move |part| {
+        let parts = backup.parts().chain(messages).map(move |part| {
             let _held = &permit;
             part
         });

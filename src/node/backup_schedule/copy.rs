@@ -39,8 +39,8 @@ pub(super) fn write(
 ) -> io::Result<()> {
     let space = raft.space();
     if file.metadata()?.dev() == space.dir.metadata()?.dev() {
-        // The next snapshot needs as much space as the backup.
-        check_reserve(&space, backup.bytes.saturating_mul(2))?;
+        let next_snapshot = raft.counters().snapshot_bytes;
+        check_reserve(&space, backup.bytes.saturating_add(next_snapshot))?;
     }
 
     let mut unsynced = 0;

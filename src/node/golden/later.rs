@@ -10,14 +10,13 @@ use switchboard_directory::{
     Directory, Entry, Event, Failing, FeedPlace, GatewayAddresses, Handover, KeyHash,
     MemberCommand, MemberRule, MessageRule, MessageRules, Op, OpenSession, Per, Policy, Reason,
     ReceiverProgress, ReceiverReport, Register, Retention, Revocation, Role, RuleChange,
-    RuleCommand, Secret, StoreChoice, StreamKind, UrlOwner, WebhookReport,
+    RuleCommand, Secret, StoreChoice, StoreWrite, StreamKind, UrlOwner, WebhookReport,
 };
 use switchboard_wire::frames::WatchMessage;
 use switchboard_wire::http::{FailingGateway, PushCounts, PushStats, ServerEndCause};
 use switchboard_wire::peer::{Answer, GatewayAnswer, GatewayResponse, TargetStatus, WatchFrame};
 use switchboard_wire::request::{DirectoryRequest, RequestFrame, RuleRequest};
 use switchboard_wire::server_ends::{OmittedEnds, ServerEnd, ServerEnds};
-use switchboard_wire::store_copy::{PlannedStop, StoreAnswer};
 use switchboard_wire::watch::{AppChanges, KeyChange, KeyChanges, Revocations, RuleChanges};
 
 use super::{
@@ -556,31 +555,6 @@ fn a_move_of_the_store_keeps_its_form_and_the_generation() {
         directory.message_rules().store(),
         Some(StoreChoice { node: 3, ..store })
     );
-
-    let stop = PlannedStop {
-        node: 2,
-        age_ms: 300,
-        incarnation: Some(9),
-    };
-    let lost = StoreAnswer::Lost {
-        revision: 5,
-        why: "w".into(),
-    };
-    let answers = [StoreAnswer::Restart(Some(stop)), StoreAnswer::Moving, lost].map(Answer::Store);
-    check(
-        "store-answers-14.hex",
-        &[(DirectoryRequest::StoreRestart, answers)],
-    );
-
-    let removal =
-        DirectoryRequest::Change(switchboard_wire::peer::GroupChange::RemoveKeepingStore { id: 2 });
-    check(
-        "kept-stores-15.hex",
-        &[
-            removal,
-            DirectoryRequest::Rule(RuleRequest::MoveKeepingStore(2)),
-        ],
-    );
 }
 
 #[test]
@@ -625,10 +599,13 @@ fn the_rules_keep_their_form() {
     let requests = [
         RuleRequest::Put(rule("rooms")),
         RuleRequest::Remove("rooms".into()),
-        RuleRequest::MoveStore(2),
+        RuleRequest::UseEngine {
+            is_external: true,
+            accepts_loss: false,
+        },
     ];
     check(
-        "rule-requests-13.hex",
+        "rule-requests-16.hex",
         &requests.map(DirectoryRequest::Rule),
     );
     let mut changes = applied_of_form_9()
@@ -839,4 +816,18 @@ fn a_key_without_topics_and_an_app_without_a_key_have_format_13() {
     let read = check_format(13, &entries, &[13, 13, 13], &directory);
     assert_eq!(read.key(&key.hash).map(|read| &**read), Some(&key));
     assert_eq!((read.apps().len(), read.apps().with_key("")), (2, None));
+}
+
+#[test]
+fn the_writes_of_the_message_store_have_format_14() {
+    let write = |after, is_replicated| {
+        vec![Command::WriteStore(StoreWrite {
+            after,
+            is_replicated,
+        })]
+    };
+    let (entries, directory) = applied(vec![write(0, false), write(1, true)]);
+
+    let progress = check_format(14, &entries, &[14, 14], &directory).store_progress();
+    assert_eq!((progress.revision, progress.is_replicated), (2, true));
 }

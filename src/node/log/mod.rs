@@ -8,5 +8,6 @@ pub(super) mod hash;
 pub(super) mod proposals;
 mod replayed_changes;
 pub(super) mod replicated;
+pub(super) mod store_log;
 pub(super) mod url_cipher;
 pub(super) mod view;

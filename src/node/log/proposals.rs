@@ -106,7 +106,7 @@ impl Proposals {
     }
 
     /// Checks that no member would be left behind by an entry of this format.
-    fn check_format(&self, format: u8) -> Result<(), Failure> {
+    pub(crate) fn check_format(&self, format: u8) -> Result<(), Failure> {
         if format <= COMMON_FORMAT {
             return Ok(());
         }
@@ -317,6 +317,7 @@ fn shared_bytes(command: &Command) -> usize {
         | Command::SealWebhook { .. }
         | Command::Rule(_)
         | Command::Member(_)
+        | Command::WriteStore(_)
         | Command::App(_) => 0,
     }
 }
@@ -341,6 +342,7 @@ fn is_essential(command: &Command) -> bool {
             | RuleCommand::MoveStore { .. },
         )
         | Command::ForgetGateways { .. }
+        | Command::WriteStore(_)
         | Command::ForgetAudit { .. } => true,
         // A session that can't leave a lost carrier gets no pushes.
         Command::Attachment(_) => true,

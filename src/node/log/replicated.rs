@@ -8,14 +8,17 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use switchboard_directory::{
     AppCommand, AppOutboxes, Applied, Command, Directory, Entry, Event, MemberCommand, MemberRules,
-    MessageRules, Outcome, Revision,
+    MessageRules, Outcome, Revision, StoreWrite,
 };
 use switchboard_push::view::{FormerConnections, Reachability, Waiters};
-use switchboard_raft::{FrozenState, StateMachine};
+use switchboard_raft::{FileParts, FrozenState, StateFiles, StateMachine};
 use switchboard_runtime::threads;
+use switchboard_store::embedded::{Engine, StoreCopy};
 use switchboard_wire::server_ends::ServerEnd;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -53,6 +56,8 @@ pub(crate) struct ReplicatedDirectory {
     hub: Arc<WatchHub>,
     /// Files for the changes of the hub; `None` for a state that is only inspected.
     files: Option<Arc<SegmentFiles>>,
+    /// Embedded message store; `None` for a state that is only inspected.
+    store: Option<StoreFiles>,
     metrics: OpMetrics,
     departed: FormerConnections,
     pub(crate) ends: Ends,
@@ -69,6 +74,7 @@ pub(crate) struct ReplicatedDirectory {
     session_ended: watch::Sender<()>,
     departure: watch::Sender<()>,
     access_changed: watch::Sender<()>,
+    rules_changed: watch::Sender<()>,
     urls: UrlCipher,
 }
 
@@ -102,6 +108,15 @@ pub(crate) fn decode_entry(data: &[u8]) -> Result<Entry, EntryError> {
     Ok(postcard::from_bytes(entry)?)
 }
 
+/// Condition and writes of an entry of the message store; `None` for any other entry.
+pub(crate) fn decode_store_entry(data: &[u8]) -> Option<(StoreWrite, &[u8])> {
+    let (entry, writes) = postcard::take_from_bytes::<Entry>(data.get(1..)?).ok()?;
+    match entry.commands[..] {
+        [Command::WriteStore(write)] => Some((write, writes)),
+        _ => None,
+    }
+}
+
 /// Decodes the reply of the state machine to an entry.
 pub(crate) fn decode_reply(reply: &[u8]) -> Vec<Outcome> {
     postcard::from_bytes(reply).expect("the reply was written by this process")
@@ -117,6 +132,7 @@ impl ReplicatedDirectory {
             awaited: RevisionWaiters::default(),
             hub,
             files: None,
+            store: None,
             metrics: OpMetrics::new(process),
             departed: FormerConnections::default(),
             ends: Ends::new(process),
@@ -129,14 +145,16 @@ impl ReplicatedDirectory {
             session_ended: watch::Sender::default(),
             departure: watch::Sender::default(),
             access_changed: watch::Sender::default(),
+            rules_changed: watch::Sender::default(),
             urls,
         }
     }
 
-    /// Stores the retained changes in these files before each snapshot.
-    pub(crate) fn with_files(self, files: Arc<SegmentFiles>) -> Self {
+    /// Stores the retained changes in these files before each snapshot, and messages in this store.
+    pub(crate) fn with_files(self, files: Arc<SegmentFiles>, store: Engine) -> Self {
         Self {
             files: Some(files),
+            store: Some(StoreFiles(store)),
             ..self
         }
     }
@@ -155,6 +173,7 @@ impl ReplicatedDirectory {
     fn publish_rules(&self, directory: &Directory) {
         if !Arc::ptr_eq(&self.rules.load(), directory.message_rules()) {
             self.rules.store(Arc::clone(directory.message_rules()));
+            self.rules_changed.send_replace(());
         }
         if !Arc::ptr_eq(&self.member_rules.load(), directory.member_rules()) {
             self.member_rules
@@ -181,6 +200,11 @@ impl ReplicatedDirectory {
         if entry.commands.iter().any(can_end_access) {
             self.hub.note_apps(&directory);
             self.access_changed.send_replace(());
+        }
+        if let (Some(StoreFiles(store)), [Outcome::StoreWritten(true)]) =
+            (&self.store, &applied.outcomes[..])
+        {
+            store.note(directory.store_progress());
         }
         self.publish_rules(&directory);
         self.comeback.note_entry(entry.at_ms);
@@ -232,6 +256,11 @@ impl ReplicatedDirectory {
     /// Subscribes to the changes that can end a key or an app.
     pub(crate) fn access_changes(&self) -> watch::Receiver<()> {
         self.access_changed.subscribe()
+    }
+
+    /// Subscribes to the changes of message rules and of their store.
+    pub(crate) fn rule_changes(&self) -> watch::Receiver<()> {
+        self.rules_changed.subscribe()
     }
 
     /// Measured rate at which entries are applied.
@@ -372,6 +401,7 @@ fn is_routine(command: &Command) -> bool {
     matches!(
         command,
         Command::Batch(_)
+            | Command::WriteStore(_)
             | Command::Member(MemberCommand::Release { .. } | MemberCommand::Expire { .. })
     )
 }
@@ -389,7 +419,10 @@ fn replay_cost(entry: &Entry, length: usize) -> u64 {
         _ => command.size() * CHANGE,
     };
     let commands: usize = entry.commands.iter().map(cost).sum();
-    (ENTRY + commands + length / 2) as u64
+    // The file of the message store has its writes already, so a replay only reads them.
+    let is_of_store = matches!(entry.commands[..], [Command::WriteStore(_)]);
+    let bytes = length / if is_of_store { 8 } else { 2 };
+    (ENTRY + commands + bytes) as u64
 }
 
 impl StateMachine for ReplicatedDirectory {
@@ -508,6 +541,9 @@ impl StateMachine for ReplicatedDirectory {
             self.comeback.note_load(&directory);
             self.departed.note_gap(index);
             self.waiters.note_gap();
+            if let Some(StoreFiles(store)) = &self.store {
+                store.note_snapshot(directory.store_progress());
+            }
             self.publish_rules(&directory);
             self.awaited.reached(&directory);
             former
@@ -519,6 +555,32 @@ impl StateMachine for ReplicatedDirectory {
         self.replay_cost.store(0, Ordering::Relaxed);
         self.hub.restart(index);
         Ok(())
+    }
+
+    fn files(&self) -> Option<&dyn StateFiles> {
+        self.store.as_ref().map(|store| store as _)
+    }
+}
+
+/// File of the embedded message store, as a part of the replicated state.
+#[derive(Debug)]
+struct StoreFiles(Engine);
+
+impl StateFiles for StoreFiles {
+    fn bytes(&self) -> u64 {
+        self.0.bytes()
+    }
+
+    fn sync(&self) -> BoxFuture<'_, io::Result<()>> {
+        self.0.sync().boxed()
+    }
+
+    fn export(&self) -> BoxFuture<'_, io::Result<Option<FileParts<'static>>>> {
+        Box::pin(async move { Ok(self.0.export().await?.map(StoreCopy::parts)) })
+    }
+
+    fn import<'a>(&'a self, parts: FileParts<'a>) -> BoxFuture<'a, io::Result<()>> {
+        self.0.import(parts).boxed()
     }
 }
 

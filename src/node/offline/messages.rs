@@ -1,19 +1,16 @@
-//! Stored messages in the data directories of stopped nodes: their rescue into a backup, and their
-//! way into a new cluster.
+//! Stored messages on their way from a backup or a stopped node into a new cluster.
 
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::Mutex;
 
 use serde::Serialize;
-use switchboard_directory::{Directory, MessageRules};
-use switchboard_push::storage::backup::{BackupEncoder, BackupTotals, StreamNames};
-use switchboard_raft::{self as raft, FORMER_DIR, UpTo};
-use switchboard_store::embedded::{FOLDER, StoppedStore};
-use switchboard_wire::store_backup::ExportCursor;
+use switchboard_directory::{Directory, Revision};
+use switchboard_raft::{FrozenState, StateMachine, UpTo};
+use switchboard_store::embedded::{FOLDER, FileError, RestoredStore, verify_copy};
 
-use super::{FilesError, new_state_machine, rebuild};
-use crate::log::replicated::FrozenDirectory;
+use super::{FilesError, replay};
+use crate::log::replicated::decode_store_entry;
 
 /// Place of the stored messages, as a state records it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -21,20 +18,24 @@ use crate::log::replicated::FrozenDirectory;
 pub enum StoreFacts {
     /// The embedded store has them.
     Embedded {
-        /// Node with that store.
+        /// Node that served the store.
         node: u64,
+        /// Whether all nodes and their backups have the messages. Otherwise only that node does.
+        replicated: bool,
     },
     /// Redis has them.
     Redis,
 }
 
 impl StoreFacts {
-    pub(super) fn of(rules: &MessageRules) -> Option<Self> {
-        rules.store().map(|store| {
-            if store.is_external {
-                Self::Redis
-            } else {
-                Self::Embedded { node: store.node }
+    pub(super) fn of(directory: &Directory) -> Option<Self> {
+        let store = directory.message_rules().store()?;
+        Some(if store.is_external {
+            Self::Redis
+        } else {
+            Self::Embedded {
+                node: store.node,
+                replicated: directory.store_progress().is_replicated,
             }
         })
     }
@@ -49,185 +50,122 @@ pub enum MessageCarryover {
     /// The messages stay in Redis.
     InRedis,
     /// The new data directory has the embedded store.
-    Kept {
-        /// Whether the file may be an old copy, so that every stream shows a gap.
-        gap: bool,
-    },
+    Kept,
     /// The new cluster begins with an empty store.
     NotKept {
-        /// Node that had the embedded store.
-        node: u64,
-        /// Reason why its store was not copied, if that node is the survivor.
-        error: Option<String>,
+        /// Reason why the messages are missing.
+        error: String,
     },
 }
 
-impl MessageCarryover {
-    /// Carryover of a state without any further file.
-    pub(super) fn of(directory: &Directory) -> Self {
-        match StoreFacts::of(directory.message_rules()) {
-            None => Self::None,
-            Some(StoreFacts::Redis) => Self::InRedis,
-            Some(StoreFacts::Embedded { node }) => Self::NotKept { node, error: None },
-        }
-    }
+/// Embedded store for a new cluster, or the reason why there is none.
+pub(super) type CarriedStore = Result<RestoredStore, MessageCarryover>;
 
-    /// Copies the store of a survivor. A failure must not stop the recovery of the cluster.
-    pub(super) fn copy(node: u64, old_dir: &Path, new_dir: &Path) -> Self {
-        let file = store_file(old_dir)
-            .ok_or_else(|| format!("{} has no file of the store", old_dir.display()));
-        let copy = |file: PathBuf| StoppedStore::open(&file)?.copy_to(&new_dir.join(FOLDER));
-
-        match file.and_then(|file| copy(file).map_err(|error| error.to_string())) {
-            Ok(is_continuous) => Self::Kept {
-                gap: !is_continuous,
-            },
-            Err(error) => Self::NotKept {
-                node,
-                error: Some(error),
-            },
-        }
+/// Refuses a state whose messages are not with every node and in every backup.
+fn check_replicated(directory: &Directory) -> Result<(), MessageCarryover> {
+    match StoreFacts::of(directory) {
+        None => Err(MessageCarryover::None),
+        Some(StoreFacts::Redis) => Err(MessageCarryover::InRedis),
+        Some(StoreFacts::Embedded {
+            replicated: true, ..
+        }) => Ok(()),
+        Some(StoreFacts::Embedded { node, .. }) => Err(MessageCarryover::NotKept {
+            error: format!("only node {node} had them, as up to release 0.6.0"),
+        }),
     }
 }
 
-/// File of the embedded store in a data directory, if there is one.
-pub fn store_file(data_dir: &Path) -> Option<PathBuf> {
-    StoppedStore::find(&data_dir.join(FOLDER))
+/// Checks the messages that follow a state in its backup, and returns their number.
+pub(super) fn verify(directory: &Directory, backup: &mut dyn Read) -> io::Result<Option<u64>> {
+    if directory.store_progress().revision == 0 {
+        return Ok(None);
+    }
+    verify_copy(backup).map(Some)
 }
 
-/// Folder of a removed member in a data directory, if it has stored messages.
-pub fn former_with_messages(data_dir: &Path) -> Option<PathBuf> {
-    Some(data_dir.join(FORMER_DIR)).filter(|former| store_file(former).is_some())
-}
-
-/// Gives the store beside an unused seed to the node that begins with the seed. Only now is the id
-/// of that node known; under another id, the leader would begin an empty store. Blocks.
-pub(crate) fn prepare_start(
+/// Reads the messages that follow a state in its backup into a data directory.
+pub(super) fn of_backup(
+    directory: &Directory,
+    backup: &mut dyn Read,
     data_dir: &Path,
-    id: u64,
-    process: &Arc<str>,
-) -> Result<(), raft::StartError> {
-    if store_file(data_dir).is_none() {
-        return Ok(());
+) -> Result<CarriedStore, FilesError> {
+    if let Err(carryover) = check_replicated(directory) {
+        return Ok(Err(carryover));
     }
 
-    let machine = new_state_machine(process);
-    raft::revise_seed(data_dir, &machine, || {
-        FrozenDirectory::from(machine.frozen().with_store_at(id))
-    })
-}
-
-/// Whether the error tells the operator to give up the data directory.
-pub(crate) fn gives_up(failure: &raft::StartError) -> bool {
-    matches!(
-        failure,
-        raft::StartError::Damaged(_) | raft::StartError::Removed(..)
-    )
-}
-
-/// Warns of messages that a start has left behind: those of a removed member, and those in a data
-/// directory that the operator is told to give up.
-pub(crate) fn note_messages(data_dir: &Path, is_given_up: bool) {
-    let own = (is_given_up && store_file(data_dir).is_some()).then(|| data_dir.to_owned());
-
-    for dir in own.into_iter().chain(former_with_messages(data_dir)) {
-        tracing::warn!(
-            dir = %dir.display(),
-            "this directory has stored messages that no node serves; before you delete it, save them with `switchboard \
-             messages save --data-dir DIR FILE`, and bring them back with `switchboard messages restore FILE`"
-        );
+    match RestoredStore::of_copy(&data_dir.join(FOLDER), backup) {
+        Ok(store) => Ok(Ok(store)),
+        Err(FileError::Copy(error)) => Err(FilesError::Backup(error.to_string())),
+        Err(error) => Err(FilesError::Write {
+            dir: data_dir.to_owned(),
+            source: io::Error::other(error),
+        }),
     }
 }
 
-/// Messages of a stopped node, ready to be saved.
-#[derive(Debug)]
-pub struct MessageRescue {
-    store: StoppedStore,
-    names: StreamNames,
-    /// File of the store.
-    pub file: PathBuf,
-    /// Whether the state of the node could be read. Otherwise the backup lacks the ids of apps.
-    pub knows_apps: bool,
-}
+/// Copies the store of a survivor, and adds the writes in its log. A store that can't be read must
+/// not stop the recovery of the cluster.
+pub(super) async fn of_survivor(
+    directory: &Directory,
+    node: u64,
+    old_dir: &Path,
+    data_dir: &Path,
+) -> Result<CarriedStore, FilesError> {
+    let old_folder = old_dir.join(FOLDER);
+    let folder = data_dir.join(FOLDER);
+    let carried = |copied| match copied {
+        Ok(store) => Ok(Ok(store)),
+        Err(FileError::DiskFull(source)) => Err(FilesError::Write {
+            dir: data_dir.to_owned(),
+            source: io::Error::other(source),
+        }),
+        Err(error) => Ok(Err(MessageCarryover::NotKept {
+            error: format!("{}: {error}", old_folder.display()),
+        })),
+    };
 
-impl MessageRescue {
-    /// Opens the store of a data directory, or else that of its removed member.
-    ///
-    /// # Errors
-    /// If a process uses the directory, or there is no sound store.
-    pub async fn open(data_dir: &Path) -> Result<Self, FilesError> {
-        let former = former_with_messages(data_dir).filter(|_| store_file(data_dir).is_none());
-        let data_dir = former.as_deref().unwrap_or(data_dir);
-
-        let (rules, state_error) = match rebuild(data_dir, None, UpTo::Everything).await {
-            Ok((_, machine)) => (Arc::clone(&machine.rules()), None),
-            Err(used @ FilesError::Directory(raft::StartError::InUse(_))) => return Err(used),
-            Err(error) => (Arc::default(), Some(error.to_string())),
-        };
-
-        // Release 0.3.0 has left the store of a removed member beside the folder of that member.
-        let beside = || {
-            if !data_dir.ends_with(FORMER_DIR) {
-                return None;
-            }
-            store_file(data_dir.parent()?)
-        };
-        let Some(file) = store_file(data_dir).or_else(beside) else {
-            let why = match (StoreFacts::of(&rules), &state_error) {
-                (Some(StoreFacts::Redis), _) => {
-                    String::from("its cluster keeps them in Redis; use the backups of Redis")
-                }
-                (Some(StoreFacts::Embedded { node }), _) => {
-                    format!("its log names node {node} as that of the store")
-                }
-                (None, Some(error)) => error.clone(),
-                (None, None) => String::from("its log has no message rule"),
-            };
-            return Err(FilesError::Store(format!(
-                "{} has no stored messages: {why}",
-                data_dir.display()
-            )));
-        };
-
-        let store =
-            StoppedStore::open(&file).map_err(|error| FilesError::Store(error.to_string()))?;
-        Ok(Self {
-            store,
-            names: StreamNames::new(rules),
-            file,
-            knows_apps: state_error.is_none(),
+    if StoreFacts::of(directory)
+        == Some(StoreFacts::Embedded {
+            node,
+            replicated: false,
         })
+    {
+        return carried(RestoredStore::of_single_copy(&folder, &old_folder));
+    }
+    if let Err(carryover) = check_replicated(directory) {
+        return Ok(Err(carryover));
     }
 
-    /// Writes the backup. The inner error is one of `to`.
-    ///
-    /// # Errors
-    /// If the store can't be read.
-    pub fn save(&self, to: &mut dyn Write) -> Result<io::Result<(BackupTotals, u64)>, FilesError> {
-        let mut encoder = BackupEncoder::default();
-        let mut totals = BackupTotals::default();
-        let mut bytes = 0;
-        let mut write = |frame: Vec<u8>| -> io::Result<()> {
-            to.write_all(&frame)?;
-            bytes += frame.len() as u64;
-            Ok(())
+    let store = match carried(RestoredStore::of_replica(&folder, &old_folder))? {
+        Ok(store) => StoreReplay(Mutex::new(store)),
+        missing => return Ok(missing),
+    };
+    replay(old_dir, Some(data_dir), UpTo::Everything, &store).await?;
+    Ok(Ok(store
+        .0
+        .into_inner()
+        .expect("the replay has not panicked")))
+}
+
+/// State machine that applies only the writes of the store.
+struct StoreReplay(Mutex<RestoredStore>);
+
+impl StateMachine for StoreReplay {
+    fn apply(&self, index: Revision, data: &[u8], _: Option<&mut Vec<u8>>) -> io::Result<()> {
+        let Some((write, writes)) = decode_store_entry(data) else {
+            return Ok(());
         };
+        let mut store = self.0.lock().expect("a panic ends the replay");
+        store.follow(index, write, writes).map_err(io::Error::other)
+    }
 
-        let mut cursor = Some(ExportCursor::default());
-        while let Some(from) = cursor {
-            let page = self
-                .store
-                .page(from)
-                .map_err(|error| FilesError::Store(error.to_string()))?;
-            let streams = self.names.saved(page.parts);
-            totals.add(&streams);
+    fn applied(&self, _: Revision) {}
 
-            if let Err(error) = write(encoder.frame(&streams)) {
-                return Ok(Err(error));
-            }
-            cursor = page.next;
-        }
+    fn freeze(&self) -> Box<dyn FrozenState> {
+        unreachable!("a replay takes no snapshot")
+    }
 
-        Ok(write(encoder.end()).map(|()| (totals, bytes)))
+    fn restore(&self, _: Revision, from: &mut dyn Read) -> io::Result<()> {
+        io::copy(from, &mut io::sink()).map(drop)
     }
 }

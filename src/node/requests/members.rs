@@ -68,9 +68,7 @@ impl Requests {
         let changed = match change {
             GroupChange::Add { id, peer } => raft.add_learner(id, &peer).await,
             GroupChange::Promote { id } => raft.promote(id).await,
-            GroupChange::Remove { id } | GroupChange::RemoveKeepingStore { id } => {
-                raft.remove(id).await
-            }
+            GroupChange::Remove { id } => raft.remove(id).await,
             GroupChange::TransferLeader { to } => {
                 raft.transfer_leader(to).await.map(|()| raft.applied())
             }

@@ -29,8 +29,7 @@ use switchboard_raft::{MemberRole, MemberState, Raft, Role};
 use switchboard_wire::http::{Member, cluster_id};
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure, GroupChange, Hello};
 use switchboard_wire::raft_group::RaftGroup;
-use switchboard_wire::request::{DirectoryRequest, RuleRequest};
-use switchboard_wire::store_copy::StoreAnswer;
+use switchboard_wire::request::DirectoryRequest;
 
 use crate::app_secrets::AppSecrets;
 use crate::changes::hub::WatchHub;
@@ -39,8 +38,6 @@ use crate::leases::crash_detection::is_gone;
 use crate::log::proposals::{PendingProposal, Proposals};
 use crate::log::replicated::ReplicatedDirectory;
 use crate::log::view::NodeView;
-use crate::store_choice::StoreChooser;
-use crate::store_move::{Loss, StoreMover};
 use crate::webhook_secrets::WebhookSecrets;
 use new_names::NewNames;
 
@@ -80,8 +77,8 @@ pub(super) struct Requests {
     pub(super) hello: Arc<Hello>,
     pub(super) webhook_secrets: WebhookSecrets,
     pub(super) app_secrets: Arc<AppSecrets>,
-    pub(super) stores: StoreChooser,
-    pub(super) mover: Arc<StoreMover>,
+    /// Whether the settings of this node name a Redis.
+    pub(super) has_redis: bool,
     /// Held while a refused request is counted and recorded, so that a flood can't pass the count.
     pub(super) refusal_lock: Arc<tokio::sync::Mutex<()>>,
 }
@@ -178,22 +175,11 @@ impl Requests {
             DirectoryRequest::Members => self.members(),
             DirectoryRequest::Loading => Ok(self.loading_with_leader_view().await),
             DirectoryRequest::LoadingMembers => self.loading_members(),
-            DirectoryRequest::Change(GroupChange::Remove { id }) => {
-                self.remove_with_store(id, Loss::OfDeadStore).await
-            }
-            DirectoryRequest::Change(GroupChange::RemoveKeepingStore { id }) => {
-                self.remove_with_store(id, Loss::Never).await
-            }
+            DirectoryRequest::Change(GroupChange::Remove { id }) => self.remove_member(id).await,
             DirectoryRequest::Change(change) => self.change(change).await,
             DirectoryRequest::Find(whom) => self.find(&whom).await,
             DirectoryRequest::LastSeen { users, revision } => {
                 self.last_seen(&users, revision).await
-            }
-            DirectoryRequest::Rule(RuleRequest::MoveStore(node)) => {
-                self.move_store(node, Loss::OfDeadStore).await
-            }
-            DirectoryRequest::Rule(RuleRequest::MoveKeepingStore(node)) => {
-                self.move_store(node, Loss::Never).await
             }
             DirectoryRequest::Rule(request) => self.change_rules(request).await,
             DirectoryRequest::PutMemberRule(rule) => self.put_member_rule(rule).await,
@@ -202,9 +188,7 @@ impl Requests {
                 self.memberships(&user, after.as_deref()).await
             }
             DirectoryRequest::Unreported { app } => self.unreported(app.as_deref()).await,
-            DirectoryRequest::StoreRestart => Ok(Answer::Store(StoreAnswer::Restart(
-                self.mover.store.planned_stop(),
-            ))),
+            DirectoryRequest::Reserved(none) => match none {},
             DirectoryRequest::Attachment(command) => self.change_attachment(command).await,
             DirectoryRequest::LoseUnauthorized(id) => self.lose_unauthorized(id).await,
             DirectoryRequest::ServerEnds { epoch } => {

@@ -6,6 +6,7 @@ use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure};
 use switchboard_wire::request::RuleRequest;
 
 use super::Requests;
+use crate::store_choice::put_rule;
 
 impl Requests {
     /// Changes a rule, if this node leads.
@@ -57,7 +58,7 @@ impl Requests {
         let rules = self.state.rules();
 
         match request {
-            RuleRequest::Put(rule) => Ok(self.stores.put(rule)),
+            RuleRequest::Put(rule) => Ok(put_rule(rule, self.has_redis)),
             RuleRequest::Remove(name) => match rules.of_app(scope::app_of(&name)) {
                 Some(of_app) if of_app.rules.iter().any(|rule| rule.name == name) => {
                     Ok(RuleCommand::Remove(name))
@@ -67,9 +68,11 @@ impl Requests {
                     format!("there is no message rule {}", scope::bare(&name)),
                 ),
             },
-            RuleRequest::MoveStore(_) | RuleRequest::MoveKeepingStore(_) => {
-                unreachable!("a move is carried out as one")
-            }
+            RuleRequest::UseEngine {
+                is_external,
+                accepts_loss,
+            } => self.engine_command(is_external, accepts_loss),
+            RuleRequest::Reserved2(none) | RuleRequest::Reserved3(none) => match none {},
         }
     }
 }

@@ -22,7 +22,7 @@ const EXAMPLES: &str = r#"Examples:
 /// `switchboard check --data-dir DIR` shows it.
 ///
 /// WHAT MAY BE LOST: everything that the old cluster acknowledged and this survivor had not
-/// received yet. The embedded message store is kept only if this survivor has it.
+/// received yet, including stored messages.
 ///
 /// WHAT MAY COME BACK: entries at the end of its log that were never acknowledged. They are kept,
 /// because the lost nodes may have acknowledged them.

@@ -4,7 +4,7 @@ use std::convert::identity;
 use std::future::ready;
 use std::time::Duration;
 
-use axum::http::header::{ACCEPT, CONTENT_TYPE};
+use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use bytes::Bytes;
 use switchboard_api::nodes::X_NODE;
@@ -29,9 +29,6 @@ pub(super) const COPY_WITHIN: Duration = Duration::from_secs(2 * 3600);
 
 /// Maximum silence of a backup.
 pub(super) const BACKUP_SILENCE_MAX: Duration = Duration::from_secs(20);
-
-/// Additional time for a route that waits through a restart of the message store.
-pub(super) const STORE_MARGIN: Duration = Duration::from_secs(15);
 
 /// Scheme of an API without one.
 const SCHEME: &str = "http";
@@ -256,14 +253,6 @@ impl ApiClient {
     pub(super) async fn lines(&self, path: &str) -> Result<(&str, OpenAnswer), CommandError> {
         self.open(&ApiRequest::lines(path.to_owned(), ANSWER_TIMEOUT))
             .await
-    }
-
-    /// Asks for a download like [`Self::lines`]. Its head may wait for the message store.
-    pub(super) async fn download(&self, path: &str) -> Result<(&str, OpenAnswer), CommandError> {
-        let mut request = ApiRequest::get(path.to_owned(), ANSWER_TIMEOUT + STORE_MARGIN);
-        let media_type = HeaderValue::from_static("application/octet-stream");
-        request.headers.insert(ACCEPT, media_type);
-        self.open(&request).await
     }
 
     async fn open(&self, request: &ApiRequest) -> Result<(&str, OpenAnswer), CommandError> {

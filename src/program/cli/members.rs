@@ -3,20 +3,19 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
+use axum::http::{Method, StatusCode};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use switchboard_api::diagnosis::with_hosts;
 use switchboard_runtime::net::is_name_of;
 use switchboard_wire::http::{
-    AddMemberBody, Cluster, KEEP_MESSAGES_HEADER, LeaderAnswer, Member, MemberAnswer,
-    MemberRemoved, MemberRole, TransferLeaderBody,
+    AddMemberBody, Cluster, LeaderAnswer, Member, MemberAnswer, MemberRole, TransferLeaderBody,
 };
 use tokio::time::{Instant, sleep};
 
 use super::answer::Answer;
 use super::details::Details;
-use super::http::{ApiClient, COPY_WITHIN};
+use super::http::ApiClient;
 use super::member_details::{self, Versions};
 use super::name_kind::NameKind;
 use super::phrases::counted;
@@ -166,72 +165,14 @@ pub(super) async fn run(args: &MembersArgs) -> Result<(), CommandError> {
     }
 }
 
-/// Removes a node, and says what has become of the messages that it stored.
 async fn remove(id: u64, api: &ApiOptions) -> Result<(), CommandError> {
-    let client = ApiClient::new(api)?;
-
-    // The removal itself reports an API that fails.
-    let store = client
-        .get("/v1/message-store?consistency=cached")
-        .await
-        .ok();
-    let store =
-        store.and_then(|answer| serde_json::from_slice::<serde_json::Value>(&answer.body).ok());
-    let store = store.filter(|store| store["node"] == id);
-    let has_store = store.is_some();
-
-    // The store may fall silent between its answer to this command and the removal.
-    let has_answered =
-        store.is_some_and(|store| store["state"] == "ready" || store["state"] == "full");
-    let keep = has_answered.then(|| {
-        (
-            HeaderName::from_static(KEEP_MESSAGES_HEADER),
-            HeaderValue::from_static("true"),
-        )
-    });
-
-    if has_store && api.output.is_text() {
-        print::note(&format!(
-            "node {id} has the message store, which moves first"
-        ));
-    }
-
     let path = format!("/v1/cluster/members/{id}");
-    let within = if has_store {
-        COPY_WITHIN
-    } else {
-        CHANGE_WITHIN
-    };
-    let answer = client
-        .send(Method::DELETE, &path, Bytes::new(), keep, within)
-        .await?;
-    if has_store {
-        store_state::warn_if_full(&client, answer.url()).await;
-    }
-
-    let sentence = |removal: MemberRemoved| removal_sentence(id, has_store, &removal);
-    print_answer(api, "members remove", &answer, sentence)
-}
-
-/// Result of a removal. The data directory has to stay if it may have the only copy of messages.
-fn removal_sentence(id: u64, has_store: bool, removal: &MemberRemoved) -> String {
-    let removed = format!("node {id} is removed for ever; stop its process, if it still runs");
-    let message = removal.member.message.as_deref().map(print::visible);
-
-    match (message, removal.messages_kept) {
-        (Some(moved), Some(true)) => {
-            format!("{moved}\n{removed}, and delete its data directory")
-        }
-        (Some(loss), _) => {
-            format!("{removed}, and keep its data directory for now\n{loss}")
-        }
-        (None, _) if has_store => {
-            format!(
-                "{removed}, and keep its data directory for now\nits stored messages may not have gone along"
-            )
-        }
-        (None, _) => format!("{removed}, and delete its data directory"),
-    }
+    let answer = change(api, Method::DELETE, &path, Bytes::new()).await?;
+    print_answer(api, "members remove", &answer, |_: MemberAnswer| {
+        format!(
+            "node {id} is removed for ever; stop its process, if it still runs, and delete its data directory"
+        )
+    })
 }
 
 /// End of a sentence about a node that the operator has named by its host.

@@ -41,17 +41,15 @@ pub(super) fn check_data_dir(flag: &str, dir: &Path) -> Result<(), CommandError>
     ))
 }
 
-/// Checks that a backup exists and is readable. `verb` is the verb whose `save` writes one.
-pub(super) fn check_backup(file: &Path, verb: &str) -> Result<(), CommandError> {
+/// Checks that a backup exists and is readable.
+pub(super) fn check_backup(file: &Path) -> Result<(), CommandError> {
     let why = match std::fs::File::open(file).and_then(|file| file.metadata()) {
         Ok(found) if found.is_dir() => {
-            format!("this is a directory; give a file that `switchboard {verb} save` wrote")
+            String::from("this is a directory; give the file of a backup")
         }
         Ok(_) => return Ok(()),
         Err(error) => match error.kind() {
-            ErrorKind::NotFound => {
-                format!("there is no such file; give one that `switchboard {verb} save` wrote")
-            }
+            ErrorKind::NotFound => String::from("there is no such file; give that of a backup"),
             ErrorKind::PermissionDenied => {
                 String::from("this user may not read the file; run the command as its owner")
             }
@@ -105,15 +103,15 @@ mod tests {
 
         std::fs::write(dir.path().join("identity"), "").unwrap();
         assert_eq!(check_data_dir("--data-dir", dir.path()), Ok(()));
-        assert_eq!(check_backup(&file, "snapshot"), Ok(()));
+        assert_eq!(check_backup(&file), Ok(()));
         assert!(
-            check_backup(&missing, "snapshot")
+            check_backup(&missing)
                 .unwrap_err()
                 .message
                 .contains("no such file")
         );
         assert!(
-            check_backup(dir.path(), "snapshot")
+            check_backup(dir.path())
                 .unwrap_err()
                 .message
                 .contains("this is a directory")

@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use switchboard_node::offline::{
-    self, BackupFacts, FilesError, MessageCarryover, NewCluster, StoreFacts,
+    self, BackupFacts, FilesError, MessageCarryover, NewCluster, OpenBackup, StoreFacts,
 };
+use switchboard_runtime::secrets::ClusterSecrets;
 
 use super::print::{self, or_none};
 use super::{CommandError, Exit, OutputOptions};
 use crate::file_owner::OwnerChange;
-use crate::installation::NODE_FOLDER;
+use crate::installation::{CLUSTER_SECRET, NODE_FOLDER, restored_node_dir};
 pub use save::SnapshotSaveArgs;
 use source::Source;
 
@@ -37,8 +38,7 @@ pub struct SnapshotArgs {
 /// Subcommands of `snapshot`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum SnapshotVerb {
-    /// Save a backup of a running cluster to a file, or to standard output. `messages save` saves
-    /// the stored messages
+    /// Save a backup of a running cluster and its messages to a file, or to standard output
     Save(SnapshotSaveArgs),
     /// Show the contents of a backup, and verify it completely
     Inspect {
@@ -49,8 +49,8 @@ pub enum SnapshotVerb {
         #[command(flatten)]
         output: OutputOptions,
     },
-    /// Create a new cluster from a backup. Sessions and connections are dropped, and the backup has
-    /// no stored messages; all other data is kept
+    /// Create a new cluster from a backup. Sessions and connections are dropped; all other data
+    /// is kept
     ///
     /// The data directory belongs to one node of the new cluster: any of --nodes, or the lowest id
     /// in --peers. Stop every node of the old cluster first, and never start one again: gateways
@@ -59,9 +59,18 @@ pub enum SnapshotVerb {
         /// Path of the backup, - for standard input, or a --backup-dir for its newest backup
         #[arg(value_name = "FILE")]
         file: PathBuf,
-        /// Data directory for the first node of the new cluster. Must be empty or missing.
+        /// The --data-dir of `serve` or `directory` for the first node of the new cluster. It must
+        /// have no state
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
+        /// Files with the cluster secret that the nodes will have, unless it is in DIR
+        #[arg(
+            long,
+            value_name = "FILE",
+            env = "SWITCHBOARD_CLUSTER_SECRET_FILE",
+            value_delimiter = ','
+        )]
+        cluster_secret_file: Vec<PathBuf>,
         /// First revision of the new cluster.
         #[command(flatten)]
         revisions: RevisionOptions,
@@ -93,17 +102,65 @@ pub(super) async fn run(args: &SnapshotArgs) -> Result<(), CommandError> {
         SnapshotVerb::Restore {
             file,
             data_dir,
+            cluster_secret_file,
             revisions,
             output,
         } => {
-            let mut source = Source::open(file)?;
-            let owner = OwnerChange::plan(data_dir);
-            let new_cluster = offline::restore(&mut source.reader, data_dir, revisions.above());
-            let new_cluster = new_cluster.map_err(|error| source.failed(error))?;
-            super::paths::change_owner(&owner, data_dir);
-
+            let new_cluster = restore(file, data_dir, cluster_secret_file, *revisions)?;
             show_new_cluster(&new_cluster, *output)
         }
+    }
+}
+
+fn restore(
+    file: &Path,
+    data_dir: &Path,
+    secret_files: &[PathBuf],
+    revisions: RevisionOptions,
+) -> Result<NewCluster, CommandError> {
+    let secrets = cluster_secrets(data_dir, secret_files)?;
+    let node_dir = restored_node_dir(data_dir);
+    let owner = OwnerChange::plan(&node_dir);
+
+    let mut source = Source::open(file)?;
+    let restored = OpenBackup::read(&mut source.reader).and_then(|backup| {
+        warn_of_secrets(backup.unreadable_secrets(secrets.as_ref()), data_dir);
+        backup.restore(&node_dir, revisions.above())
+    });
+    let new_cluster = restored.map_err(|error| source.failed(error))?;
+
+    super::paths::change_owner(&owner, &node_dir);
+    Ok(new_cluster)
+}
+
+/// Cluster secrets that a node on this data directory would have.
+fn cluster_secrets(
+    data_dir: &Path,
+    given: &[PathBuf],
+) -> Result<Option<ClusterSecrets>, CommandError> {
+    let mut files = given.to_vec();
+    let of_serve = data_dir
+        .parent()
+        .filter(|_| data_dir.ends_with(NODE_FOLDER))
+        .unwrap_or(data_dir);
+    if files.is_empty() {
+        files.extend(Some(of_serve.join(CLUSTER_SECRET)).filter(|file| file.exists()));
+    }
+    if files.is_empty() {
+        return Ok(None);
+    }
+
+    let secrets = ClusterSecrets::read(&files).map(Some);
+    secrets.map_err(|error| CommandError::new(Exit::Failed, error.to_string()))
+}
+
+fn warn_of_secrets(unreadable: usize, data_dir: &Path) {
+    if unreadable > 0 {
+        print::note(&format!(
+            "switchboard: warning: the cluster secret of this backup is neither in {} nor in --cluster-secret-file. \
+             Without it, {unreadable} of its webhooks and apps can't sign; give it to all nodes before they start",
+            data_dir.join(CLUSTER_SECRET).display()
+        ));
     }
 }
 
@@ -166,6 +223,7 @@ fn show(facts: &BackupFacts) -> Result<(), CommandError> {
             "message store",
             store_place(state.and_then(|state| state.message_store)),
         ),
+        ("stored messages", or_none(facts.messages)),
         ("sha256", or_none(state.map(|state| state.sha256.clone()))),
         (
             "checksums",
@@ -181,26 +239,22 @@ fn show(facts: &BackupFacts) -> Result<(), CommandError> {
 /// Place of the stored messages, for a table of facts.
 pub(super) fn store_place(store: Option<StoreFacts>) -> String {
     or_none(store.map(|store| match store {
-        StoreFacts::Embedded { node } => format!("in the data directory of node {node}"),
+        StoreFacts::Embedded {
+            replicated: true, ..
+        } => String::from("embedded"),
+        StoreFacts::Embedded { node, .. } => format!("in the data directory of node {node}"),
         StoreFacts::Redis => String::from("in Redis"),
     }))
 }
 
 /// Warns that a new cluster lacks the stored messages, and names the way to bring them back.
 pub(super) fn warn_of_messages(messages: &MessageCarryover) {
-    let MessageCarryover::NotKept { node, error } = messages else {
-        return;
-    };
-
-    let why = error
-        .as_ref()
-        .map(|error| format!(" ({error})"))
-        .unwrap_or_default();
-    print::note(&format!(
-        "switchboard: warning: the new cluster has no stored messages{why}, so clients see a gap. Node {node} had them. \
-         If its data directory still exists, save them:\n  switchboard messages save --data-dir DIR FILE\nWhen the new \
-         cluster runs, restore that file or an earlier one of `messages save`:\n  switchboard messages restore FILE"
-    ));
+    if let MessageCarryover::NotKept { error } = messages {
+        print::note(&format!(
+            "switchboard: warning: the new cluster has no stored messages, so clients see a gap: {error}. \
+             `switchboard messages restore FILE` adds a backup of messages"
+        ));
+    }
 }
 
 /// Prints the facts about a new cluster, and the next step.
@@ -222,10 +276,7 @@ pub(super) fn show_new_cluster(
     let messages = match new_cluster.messages {
         MessageCarryover::None => "none",
         MessageCarryover::InRedis => "stay in Redis",
-        MessageCarryover::Kept { gap: false } => "kept",
-        MessageCarryover::Kept { gap: true } => {
-            "kept; they may be an old copy, so every stream shows a gap"
-        }
+        MessageCarryover::Kept => "kept; every stream shows one gap after them",
         MessageCarryover::NotKept { .. } => "not kept",
     };
     print::facts([
@@ -247,7 +298,7 @@ pub(super) fn show_new_cluster(
     } = new_cluster;
     let next = format!(
         "\nNever start a node of the old cluster again. With --nodes, start one node on this directory and all others \
-         on empty ones. The --data-dir of `serve` has this directory as its folder `{NODE_FOLDER}`. \
+         on empty ones. \
          With numbered nodes, start the first node of the new cluster, N, as\n  switchboard directory --id N \
          --cluster {cluster} --data-dir {} --peers N=HOST:PORT …",
         data_dir.display()

@@ -39,19 +39,6 @@ pub(super) async fn ask(client: &ApiClient, api: &str) -> MessageStoreReport {
     }
 }
 
-/// Warns if the store is full after a move: its new node may have a lower limit, or less disk.
-pub(super) async fn warn_if_full(client: &ApiClient, api: &str) {
-    let report = ask(client, api).await;
-    if matches!(report.state, Some(StoreState::Full))
-        && let Some(why) = report.message
-    {
-        print::note(&format!(
-            "switchboard: warning: the store is full on its new node: {}",
-            print::visible(&why)
-        ));
-    }
-}
-
 /// Adds the report to the body of another route.
 pub(super) fn added_to(body: &[u8], report: &MessageStoreReport) -> Vec<u8> {
     match serde_json::from_slice(body) {
@@ -66,10 +53,9 @@ pub(super) fn added_to(body: &[u8], report: &MessageStoreReport) -> Vec<u8> {
 
 /// Prints the store in one line, and its trouble in a second. Prints nothing without a store.
 pub(super) fn show(report: &MessageStoreReport) -> Result<(), CommandError> {
-    let place = match (report.place.engine, report.place.node) {
-        (Some(StoreEngine::Redis), _) => String::from(" in Redis"),
-        (_, Some(node)) => format!(" on node {node}"),
-        _ => String::new(),
+    let place = match report.place.engine {
+        Some(StoreEngine::Redis) => " in Redis",
+        _ => "",
     };
     show_after(&format!("message store{place}"), report)
 }

@@ -230,15 +230,10 @@ impl ServeArgs {
             self.check_alone()?;
         }
 
-        let has_state = serve_node_dir(&dir)
+        let has_node = serve_node_dir(&dir)
             .read_dir()
             .is_ok_and(|mut entries| entries.next().is_some());
-        if is_restored(&dir) && !has_state {
-            return Err(refused(format!(
-                "it has a restored state, which belongs into its folder `{NODE_FOLDER}`; move the file `seed` \
-                 there, or delete it to begin an empty cluster"
-            )));
-        }
+        let has_state = has_node || is_restored(&dir);
 
         let mut missing = Vec::new();
         for name in own_secrets(&self.as_given(&self.nowhere())?, &dir) {

@@ -144,6 +144,7 @@ fn create_secrets(args: &ServeArgs) -> Result<(), CommandError> {
 
     let dir = args.data_dir();
     switchboard_node::make_private(&dir)
+        .and_then(|()| crate::installation::adopt_restored(&dir))
         .map_err(|error| failed(format!("--data-dir {}: {error}", dir.display())))
 }
 

@@ -122,13 +122,7 @@ impl<'a, V: View, L: Local> Intake<'a, V, L> {
         };
         let mut append = append.boxed();
 
-        let is_paused = router.store.pause().is_some();
-        let wait_max = if is_paused {
-            Duration::ZERO
-        } else {
-            STORE_AWAY_AFTER
-        };
-        if let Ok(appended) = Deadline::after(wait_max).limit(&mut append).await {
+        if let Ok(appended) = Deadline::after(STORE_AWAY_AFTER).limit(&mut append).await {
             return self.link(pushes, appended).await;
         }
 

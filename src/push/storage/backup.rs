@@ -15,7 +15,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 use switchboard_directory::limits::{is_app_id, is_user};
-use switchboard_directory::{MessageRules, Stream, StreamKind, StreamName, scope};
+use switchboard_directory::{MessageRules, Stream, StreamKind, scope};
 use switchboard_runtime::random::Hashing;
 use switchboard_wire::peer::FRAME_BYTES_MAX;
 use switchboard_wire::store_backup::StreamPart;
@@ -64,7 +64,7 @@ impl SavedStream {
     }
 }
 
-/// Translation between the keys of a cluster's streams and the names in a backup.
+/// Translation of the names in a backup into the keys of a cluster's streams.
 #[derive(Debug)]
 pub struct StreamNames {
     rules: Arc<MessageRules>,
@@ -80,21 +80,6 @@ impl StreamNames {
             .map(|of_app| (of_app.generation, Arc::clone(&of_app.app)))
             .collect();
         Self { rules, apps }
-    }
-
-    /// Names the streams of an exported page.
-    pub fn saved(&self, parts: Vec<(Arc<str>, StreamPart)>) -> Vec<SavedStream> {
-        let named = |(key, part): (Arc<str>, StreamPart)| {
-            let stream = StreamName::parse(&key)?;
-            Some(SavedStream {
-                app: self.apps.get(&stream.generation).cloned(),
-                app_generation: stream.generation,
-                is_topic: stream.kind == StreamKind::Topic,
-                name: stream.name.into(),
-                part,
-            })
-        };
-        parts.into_iter().filter_map(named).collect()
     }
 
     /// Stream that takes saved messages, if a rule covers their name.
@@ -198,13 +183,11 @@ pub enum BackupError {
     #[error("it is empty")]
     Empty,
     /// The bytes are a backup of the directory.
-    #[error(
-        "it is a snapshot of the directory, which has no messages; `switchboard snapshot restore` takes it"
-    )]
+    #[error("it is a backup of a whole cluster; `switchboard snapshot restore` takes it")]
     Snapshot,
     /// The bytes are something else.
     #[error(
-        "it is no backup of messages; `switchboard messages save` writes one. Unpack a compressed one first"
+        "it is no backup of messages, as releases up to 0.6.0 wrote them. Unpack a compressed one first"
     )]
     Foreign,
     /// A later release has written the backup.

@@ -7,34 +7,32 @@ use futures_util::future::BoxFuture;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Stream;
 use switchboard_peer::links::Routes;
-use switchboard_push::storage::store::{MessageStore, Pause};
-use switchboard_runtime::random;
+use switchboard_push::storage::store::MessageStore;
 use switchboard_wire::http::MessageStoreCompacted;
 use switchboard_wire::peer::{FRAME_BYTES_MAX, Hello};
-use switchboard_wire::store_backup::{Export, ExportPage, Import, ImportCounts};
-use switchboard_wire::store_copy::{CopyRequest, CopyState, PlannedStop};
-use switchboard_wire::store_link::{FirstAppend, StoreOperation, StoreOutcome};
+use switchboard_wire::store_backup::{Import, ImportCounts};
+use switchboard_wire::store_link::{StoreOperation, StoreOutcome};
 use switchboard_wire::stored::{Append, Link, Page, Read, StoreError, Usage};
 use switchboard_wire::survey::{Survey, SurveyQuery};
-use tokio::task::JoinSet;
-use tokio::time::sleep;
 
 use super::caller::{CALL_WITHIN, Caller};
-use super::engine::append_weight;
+use super::connection::Connections;
+use super::engine::{Answer, ENTRY_BYTES, append_bytes, append_weight};
+use super::erasure::erase_everywhere;
+use super::error::unexpected;
 use super::host::Host;
 use super::placement::Placement;
 
 /// Maximum weight of the messages of one request, and so of one message.
 const REQUEST_BYTES_MAX: usize = FRAME_BYTES_MAX - (4 << 10);
 
-/// Interval between two looks at a running compaction.
-const COMPACTION_EVERY: Duration = Duration::from_millis(100);
+/// Time limit of a question for the usage: that of an election, and less than a report waits.
+const USAGE_WITHIN: Duration = Duration::from_millis(1500);
 
 /// Client of the embedded store.
 #[derive(Debug)]
 pub(crate) struct EmbeddedClient {
-    caller: Arc<Caller>,
-    _checks: JoinSet<()>,
+    caller: Caller,
 }
 
 impl EmbeddedClient {
@@ -44,43 +42,20 @@ impl EmbeddedClient {
         hello: Hello,
         local: Option<Arc<Host>>,
     ) -> Self {
-        let caller = Arc::new(Caller::new(placement, routes, hello, local));
-        let mut checks = JoinSet::new();
-        checks.spawn(Arc::clone(&caller).keep_checking());
-
-        Self {
-            caller,
-            _checks: checks,
-        }
+        let caller = Caller::new(Connections::new(routes, hello, placement), local);
+        Self { caller }
     }
 
-    /// Sends a request about a copy, without a wait for the end of a pause.
-    pub(crate) async fn copy(&self, request: CopyRequest) -> Result<CopyState, StoreError> {
-        match self
-            .caller
-            .attempt(StoreOperation::Copy(request), Deadline::after(CALL_WITHIN))
-            .await
-        {
-            Ok(StoreOutcome::Copy(state)) => Ok(state),
-            other => Err(failure(other)),
-        }
-    }
-
-    /// Stop of the store's node that calls wait for.
-    pub(crate) fn planned_stop(&self) -> Option<PlannedStop> {
-        self.caller.planned_stop()
-    }
-
-    async fn call(&self, operation: StoreOperation) -> Result<StoreOutcome, StoreError> {
+    async fn call(&self, operation: StoreOperation) -> Answer {
         self.caller
-            .call(operation, &mut Deadline::after(CALL_WITHIN))
+            .call(operation, Deadline::after(CALL_WITHIN))
             .await
     }
 
     async fn append_some(
         &self,
         appends: Vec<Append>,
-        deadline: &mut Deadline,
+        deadline: Deadline,
     ) -> Vec<Result<Link, StoreError>> {
         let count = appends.len();
         if appends
@@ -99,60 +74,26 @@ impl EmbeddedClient {
             .await
         {
             Ok(StoreOutcome::Appended(results)) if results.len() == count => results,
-            other => vec![Err(failure(other)); count],
-        }
-    }
-
-    /// Waits for a compaction that begins after this call, and so after any copy that runs now.
-    async fn compact_file(&self) -> Result<MessageStoreCompacted, StoreError> {
-        let id = random::number();
-        loop {
-            match self
-                .call(StoreOperation::Copy(CopyRequest::Begin { id, to: None }))
-                .await?
-            {
-                StoreOutcome::Copy(CopyState::Compacted {
-                    bytes_before,
-                    bytes_after,
-                    ..
-                }) => {
-                    return Ok(MessageStoreCompacted {
-                        file_bytes_before: bytes_before,
-                        file_bytes: bytes_after,
-                    });
-                }
-                StoreOutcome::Copy(CopyState::Failed { why, .. }) => {
-                    return Err(StoreError::Unavailable(format!(
-                        "the message store was not compacted: {why}"
-                    )));
-                }
-                _ => sleep(COMPACTION_EVERY).await,
-            }
+            other => vec![Err(unexpected(other)); count],
         }
     }
 }
 
-/// Error for any result but the expected outcome.
-fn failure(result: Result<StoreOutcome, StoreError>) -> StoreError {
-    result.err().unwrap_or_else(|| {
-        StoreError::Unknown(String::from("the message store answered another request"))
-    })
-}
-
-/// Splits messages into requests that fit into a frame. One that is too large stays alone.
+/// Splits messages into requests that fit into a frame and an entry. A larger one stays alone.
 fn requests(appends: Vec<Append>) -> Vec<Vec<Append>> {
-    if appends.iter().map(append_weight).sum::<usize>() <= REQUEST_BYTES_MAX {
-        return vec![appends];
-    }
-
     let mut requests = Vec::<Vec<Append>>::new();
+    let mut weight = 0;
     let mut bytes = 0;
     for append in appends {
-        bytes += append_weight(&append);
+        weight += append_weight(&append);
+        bytes += append_bytes(&append);
         match requests.last_mut() {
-            Some(request) if bytes <= REQUEST_BYTES_MAX => request.push(append),
+            Some(request) if weight <= REQUEST_BYTES_MAX && bytes <= ENTRY_BYTES => {
+                request.push(append)
+            }
             _ => {
-                bytes = append_weight(&append);
+                weight = append_weight(&append);
+                bytes = append_bytes(&append);
                 requests.push(vec![append]);
             }
         }
@@ -163,10 +104,10 @@ fn requests(appends: Vec<Append>) -> Vec<Vec<Append>> {
 impl MessageStore for EmbeddedClient {
     fn append(&self, appends: Vec<Append>) -> BoxFuture<'_, Vec<Result<Link, StoreError>>> {
         Box::pin(async move {
-            let mut deadline = Deadline::after(CALL_WITHIN);
+            let deadline = Deadline::after(CALL_WITHIN);
             let mut results = Vec::with_capacity(appends.len());
             for request in requests(appends) {
-                results.append(&mut self.append_some(request, &mut deadline).await);
+                results.append(&mut self.append_some(request, deadline).await);
             }
             results
         })
@@ -177,7 +118,7 @@ impl MessageStore for EmbeddedClient {
             match self.call(StoreOperation::Read(read)).await {
                 Ok(StoreOutcome::Read(page)) => page,
                 // A read changes no message, whether it arrived or not.
-                other => Err(StoreError::Unavailable(failure(other).to_string())),
+                other => Err(StoreError::Unavailable(unexpected(other).to_string())),
             }
         })
     }
@@ -186,16 +127,7 @@ impl MessageStore for EmbeddedClient {
         Box::pin(async move {
             match self.call(StoreOperation::Survey(query)).await {
                 Ok(StoreOutcome::Surveyed(survey)) => Ok(survey),
-                other => Err(StoreError::Unavailable(failure(other).to_string())),
-            }
-        })
-    }
-
-    fn export(&self, export: Export) -> BoxFuture<'_, Result<ExportPage, StoreError>> {
-        Box::pin(async move {
-            match self.call(StoreOperation::Export(export)).await {
-                Ok(StoreOutcome::Exported(page)) => Ok(page),
-                other => Err(failure(other)),
+                other => Err(StoreError::Unavailable(unexpected(other).to_string())),
             }
         })
     }
@@ -210,7 +142,7 @@ impl MessageStore for EmbeddedClient {
 
             match self.call(StoreOperation::Import(imports)).await {
                 Ok(StoreOutcome::Imported(counts)) => Ok(counts),
-                other => Err(failure(other)),
+                other => Err(unexpected(other)),
             }
         })
     }
@@ -219,7 +151,7 @@ impl MessageStore for EmbeddedClient {
         Box::pin(async move {
             match self.call(StoreOperation::Delete(stream)).await {
                 Ok(StoreOutcome::Deleted(count)) => Ok(count),
-                other => Err(failure(other)),
+                other => Err(unexpected(other)),
             }
         })
     }
@@ -228,41 +160,16 @@ impl MessageStore for EmbeddedClient {
         Box::pin(async move {
             match self
                 .caller
-                .attempt(StoreOperation::Usage, Deadline::after(CALL_WITHIN))
+                .call(StoreOperation::Usage, Deadline::after(USAGE_WITHIN))
                 .await
             {
                 Ok(StoreOutcome::Usage(usage)) => Ok(Some(usage)),
-                Ok(StoreOutcome::Checked) => Ok(None),
-                Err(StoreError::Paused(why)) if self.caller.is_overdue() => {
-                    Err(StoreError::Unavailable(why))
-                }
-                other => Err(failure(other)),
-            }
-        })
-    }
-
-    fn pause(&self) -> Option<Pause> {
-        self.caller.pause()
-    }
-
-    fn first_append(
-        &self,
-        stream: Stream,
-        stopped: u64,
-    ) -> BoxFuture<'_, Result<FirstAppend, StoreError>> {
-        Box::pin(async move {
-            let operation = StoreOperation::FirstAppend {
-                key: stream.key,
-                after: stopped,
-            };
-            match self.call(operation).await {
-                Ok(StoreOutcome::FirstAppend(first)) => Ok(first),
-                other => Err(failure(other)),
+                other => Err(unexpected(other)),
             }
         })
     }
 
     fn compact(&self) -> BoxFuture<'_, Option<Result<MessageStoreCompacted, StoreError>>> {
-        Box::pin(async move { Some(self.compact_file().await) })
+        Box::pin(async move { Some(erase_everywhere(&self.caller).await) })
     }
 }

@@ -1,224 +1,201 @@
-//! Peer link to the embedded store of a node. All callers share the attempts to open it.
+//! Peer links to the embedded stores of the nodes. All callers share the attempts to open one.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use switchboard_deadline::Deadline;
 use switchboard_peer::links::{PersistentLink, RequestLink, Routes};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::attempts::ATTEMPT_INTERVAL;
 use switchboard_runtime::net::tls::PeerName;
 use switchboard_wire::peer::Hello;
-use switchboard_wire::store_copy::{CopyRequest, CopyState};
-use switchboard_wire::store_link::{StoreOperation, StoreOutcome, StoreRequest, StoreResponse};
+use switchboard_wire::store_link::{StoreOperation, StoreRequest, StoreResponse};
+use switchboard_wire::stored::StoreError;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use super::error::{LinkError, LookupError};
+use super::engine::Answer;
+use super::error::LinkError;
 use super::placement::Placement;
 
 /// Longest wait for the connection and the answer to its hello.
 const CONNECT_WITHIN: Duration = Duration::from_millis(1500);
-
-/// Duration of a failed attempt from which callers don't wait for further ones.
-const SLOW_FAILURE: Duration = Duration::from_millis(500);
 
 /// Shortest time between two lookups of an address that fails.
 const LOOKUP_EVERY: Duration = Duration::from_secs(2);
 
 pub(super) type Calls = Arc<RequestLink<StoreResponse>>;
 
-/// Peer link to the chosen node.
+/// Links of one process.
 #[derive(Debug)]
-pub(super) struct Connection {
+pub(super) struct Connections {
     routes: Routes,
     hello: Hello,
-    placement: Arc<dyn Placement>,
-    state: Lock<NodeLink>,
-    /// Held during an attempt.
-    turn: tokio::sync::Mutex<()>,
+    pub(super) placement: Arc<dyn Placement>,
+    nodes: Lock<BTreeMap<u64, Arc<NodeLink>>>,
 }
 
 /// Knowledge about one node.
 #[derive(Debug, Default)]
 struct NodeLink {
-    node: u64,
-    /// Name of the node in its hello and its certificate.
-    name: String,
-    address: Option<KnownAddress>,
-    stream: Option<PersistentLink<StoreResponse>>,
-    failure: Option<FailedAttempt>,
+    address: Lock<Option<KnownAddress>>,
+    stream: Lock<Option<PersistentLink<StoreResponse>>>,
+    /// Latest attempt, if it has failed. Held during an attempt.
+    failure: Mutex<Option<FailedAttempt>>,
 }
 
 #[derive(Debug, Clone)]
 struct KnownAddress {
     peer: String,
-    /// Time of the latest lookup, also of one that failed.
     looked_up: Instant,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 struct FailedAttempt {
     began: Instant,
-    is_slow: bool,
-    error: Arc<LinkError>,
+    ended: Instant,
+    error: StoreError,
 }
 
 impl NodeLink {
-    fn calls(&mut self) -> Option<Calls> {
-        self.stream
-            .as_mut()?
-            .calls()
-            .filter(|calls| calls.name() == self.name)
-            .cloned()
+    fn calls(&self) -> Option<Calls> {
+        self.stream.lock().as_mut()?.calls().cloned()
+    }
+}
+
+impl Connections {
+    pub(super) fn new(routes: Routes, hello: Hello, placement: Arc<dyn Placement>) -> Self {
+        Self {
+            routes,
+            hello,
+            placement,
+            nodes: Lock::default(),
+        }
     }
 
-    /// Open link, or else the latest attempt if that has failed.
-    fn calls_or_failure(&mut self) -> Result<Calls, Option<FailedAttempt>> {
-        self.calls().ok_or_else(|| self.failure.clone())
+    /// Sends a request to a node once.
+    pub(super) async fn exchange(
+        &self,
+        node: u64,
+        operation: StoreOperation,
+        deadline: Deadline,
+    ) -> Answer {
+        let calls = self.calls(node, deadline).await?;
+        send(&calls, node, operation, deadline).await
     }
 
-    /// Keeps a new link if it leads to the store.
-    fn accept(&mut self, mut stream: PersistentLink<StoreResponse>) -> Result<Calls, LinkError> {
+    /// Open link to a node, or the failure of an attempt that ended after this call began.
+    pub(super) async fn calls(&self, node: u64, deadline: Deadline) -> Result<Calls, StoreError> {
+        let link = Arc::clone(self.nodes.lock().entry(node).or_default());
+        if let Some(calls) = link.calls() {
+            return Ok(calls);
+        }
+
+        let connected = deadline.limit(Box::pin(self.connect(node, &link))).await;
+        connected.unwrap_or_else(|_| Err(unreachable(node, &LinkError::NoAnswer)))
+    }
+
+    async fn connect(&self, node: u64, link: &NodeLink) -> Result<Calls, StoreError> {
+        let arrived = Instant::now();
+        let mut failure = link.failure.lock().await;
+        if let Some(calls) = link.calls() {
+            return Ok(calls);
+        }
+        match &*failure {
+            Some(failure) if failure.ended > arrived => return Err(failure.error.clone()),
+            Some(failure) => sleep_until(failure.began + ATTEMPT_INTERVAL).await,
+            None => {}
+        }
+
+        let began = Instant::now();
+        let opened = self.open(node, link, failure.is_some()).await;
+        let opened = opened.map_err(|error| unreachable(node, &error));
+        *failure = opened.as_ref().err().map(|error| FailedAttempt {
+            began,
+            ended: Instant::now(),
+            error: error.clone(),
+        });
+        opened
+    }
+
+    async fn open(&self, node: u64, link: &NodeLink, has_failed: bool) -> Result<Calls, LinkError> {
+        // A node that fails may have moved. A failed lookup leaves the known address.
+        let is_good =
+            |known: &KnownAddress| !has_failed || known.looked_up.elapsed() < LOOKUP_EVERY;
+        if !link.address.lock().as_ref().is_some_and(is_good) {
+            let _ = self.members().await;
+        }
+        let address = link
+            .address
+            .lock()
+            .clone()
+            .ok_or(LinkError::NoAddress)?
+            .peer;
+
+        let opened =
+            PersistentLink::open(&self.routes, &address, &self.hello, CONNECT_WITHIN).await;
+        let mut stream = opened.map_err(|source| LinkError::Connect { address, source })?;
         let calls = stream.calls().cloned().ok_or(LinkError::Closed)?;
-        if calls.name() != self.name {
+        if calls.name() != PeerName::node(node).to_string() {
             return Err(LinkError::OtherPeer {
                 name: calls.name().to_string(),
                 address: calls.address().to_string(),
             });
         }
 
-        self.stream = Some(stream);
+        *link.stream.lock() = Some(stream);
         Ok(calls)
+    }
+
+    /// Looks up the ids of all nodes. Their addresses are kept, so that a change of the leader
+    /// needs no lookup.
+    pub(super) async fn members(&self) -> Result<Vec<u64>, StoreError> {
+        let unknown = || StoreError::Unavailable(String::from("no directory node answers"));
+        let addresses = self.placement.addresses().await.ok_or_else(unknown)?;
+
+        let mut nodes = self.nodes.lock();
+        nodes.retain(|node, _| addresses.contains_key(node));
+        for (node, peer) in &addresses {
+            *nodes.entry(*node).or_default().address.lock() = Some(KnownAddress {
+                peer: peer.clone(),
+                looked_up: Instant::now(),
+            });
+        }
+        Ok(addresses.into_keys().collect())
     }
 }
 
-impl Connection {
-    pub(super) fn new(routes: Routes, hello: Hello, placement: Arc<dyn Placement>) -> Self {
-        Self {
-            routes,
-            hello,
-            placement,
-            state: Lock::default(),
-            turn: tokio::sync::Mutex::default(),
+/// Sends a request on the link to a node.
+pub(super) async fn send(
+    calls: &Calls,
+    node: u64,
+    operation: StoreOperation,
+    deadline: Deadline,
+) -> Answer {
+    let answer = async {
+        let sent = calls.send(|id| StoreRequest::new(id, operation)).await;
+        calls.answer(sent, deadline.left()).await
+    };
+
+    match deadline.limit(answer).await {
+        Ok(Ok(response)) => response.into_result(),
+        // After the deadline, the answer may have come before the notice and unseen.
+        Ok(Err(_)) if calls.farewell().is_some() && !deadline.has_passed() => {
+            Err(unreachable(node, &LinkError::Stops))
         }
+        _ => Err(no_answer(node)),
     }
+}
 
-    /// Works on the state for `node`, which replaces that for another node.
-    fn with<T>(&self, node: u64, work: impl FnOnce(&mut NodeLink) -> T) -> T {
-        let mut state = self.state.lock();
-        if state.node != node || state.name.is_empty() {
-            *state = NodeLink {
-                node,
-                name: PeerName::node(node).to_string(),
-                ..NodeLink::default()
-            };
-        }
-        work(&mut state)
-    }
+pub(super) fn no_answer(node: u64) -> StoreError {
+    StoreError::Unknown(format!(
+        "node {node} did not answer a request to the message store"
+    ))
+}
 
-    /// Open link, or the reason why there is none. A node that is frozen or cut off fails this
-    /// call at once, until [`Self::connect`] reaches the node.
-    pub(super) async fn calls(&self, node: u64) -> Result<Calls, Arc<LinkError>> {
-        match self.with(node, NodeLink::calls_or_failure) {
-            Ok(calls) => Ok(calls),
-            Err(Some(failure)) if failure.is_slow => Err(failure.error),
-            Err(_) => Box::pin(self.connect(node)).await,
-        }
-    }
-
-    /// Open link, or the failure of an attempt that ended after this call began.
-    pub(super) async fn connect(&self, node: u64) -> Result<Calls, Arc<LinkError>> {
-        let arrived = Instant::now();
-        let turn = self.turn.try_lock();
-        let has_waited = turn.is_err();
-        let _turn = match turn {
-            Ok(turn) => turn,
-            Err(_) => self.turn.lock().await,
-        };
-
-        match self.with(node, NodeLink::calls_or_failure) {
-            Ok(calls) => return Ok(calls),
-            Err(Some(failure)) if has_waited && (failure.is_slow || failure.began >= arrived) => {
-                return Err(failure.error);
-            }
-            Err(Some(failure)) => sleep_until(failure.began + ATTEMPT_INTERVAL).await,
-            Err(None) => {}
-        }
-
-        let began = Instant::now();
-        let opened = self.open(node).await;
-        self.with(node, |link| {
-            let calls = opened
-                .and_then(|stream| link.accept(stream))
-                .map_err(Arc::new);
-            let is_slow = began.elapsed() >= SLOW_FAILURE;
-            link.failure = calls.as_ref().err().map(|error| FailedAttempt {
-                began,
-                is_slow,
-                error: Arc::clone(error),
-            });
-            calls
-        })
-    }
-
-    /// Time at which the node has announced a stop, until a later link is open.
-    pub(super) fn stopped_at(&self, node: u64) -> Option<Instant> {
-        self.with(node, |link| link.stream.as_ref()?.farewell())
-    }
-
-    /// Sends a request about a copy to a node that need not have the store.
-    pub(super) async fn copy(
-        &self,
-        node: u64,
-        request: CopyRequest,
-        within: Duration,
-    ) -> Result<CopyState, Arc<LinkError>> {
-        let calls = self.calls(node).await?;
-        let sent = calls
-            .send(|id| StoreRequest {
-                id,
-                seen: None,
-                operation: StoreOperation::Copy(request),
-            })
-            .await;
-        let response = calls.answer(sent, within).await;
-        match response.map(|response| response.result) {
-            Ok(Ok((StoreOutcome::Copy(state), _))) => Ok(state),
-            Ok(Err(error)) => Err(Arc::new(LinkError::Refused(error))),
-            _ => Err(Arc::new(LinkError::NoAnswer)),
-        }
-    }
-
-    async fn open(&self, node: u64) -> Result<PersistentLink<StoreResponse>, LinkError> {
-        let address = match self.with(node, |link| link.address.clone()) {
-            Some(known) => known.peer,
-            None => self.look_up(node).await?,
-        };
-
-        let opened =
-            PersistentLink::open(&self.routes, &address, &self.hello, CONNECT_WITHIN).await;
-        opened.map_err(|source| LinkError::Connect { address, source })
-    }
-
-    async fn look_up(&self, node: u64) -> Result<String, LookupError> {
-        let found = self.placement.address(node).await;
-        self.with(node, |link| {
-            let peer = found
-                .clone()
-                .ok()
-                .or_else(|| Some(link.address.take()?.peer));
-            link.address = peer.map(|peer| KnownAddress {
-                peer,
-                looked_up: Instant::now(),
-            });
-        });
-        found
-    }
-
-    /// Finds a node that has moved. A failed lookup leaves the known address.
-    pub(super) async fn refresh_address(&self, node: u64) {
-        let is_old = |known: &KnownAddress| known.looked_up.elapsed() >= LOOKUP_EVERY;
-        if self.with(node, |link| link.address.as_ref().is_some_and(is_old)) {
-            let _ = self.look_up(node).await;
-        }
-    }
+fn unreachable(node: u64, error: &LinkError) -> StoreError {
+    StoreError::NotServing(format!(
+        "the message store of node {node} can't be reached: {error}"
+    ))
 }

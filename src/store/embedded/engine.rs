@@ -1,62 +1,119 @@
-//! Queue of the embedded store, and the thread that works on it. Both begin with the first request.
+//! Handle of the embedded store on a node: the queue of its thread, and the state that both share.
 //!
-//! The thread shares no lock with the log, so a stalled or failing file delays only this queue.
+//! The thread shares no lock with the log for longer than a moment, so a stalled file delays only
+//! this queue and the snapshots.
 
 use std::io;
-use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use futures_util::stream::BoxStream;
 use switchboard_deadline::Deadline;
+use switchboard_directory::StoreProgress;
 use switchboard_runtime::lock::Lock;
-use switchboard_runtime::threads::Threads;
-use switchboard_wire::store_link::{Checkpoint, StoreOperation};
+use switchboard_runtime::threads::run_blocking;
+use switchboard_wire::store_link::{DiskSpace, SingleCopyPage, StoreOperation, StoreOutcome};
 use switchboard_wire::stored::{Append, StoreError};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
 
-use super::error::EngineError;
+use super::backlog::Backlog;
+use super::copy::{Draft, IncomingCopy, StoreCopy};
+use super::error::FileError;
 use super::settings::EngineSettings;
 use super::streams::{ENTRY_OVERHEAD, PAGE_BYTES_MAX};
-use super::worker::{Answer, FileWorker, Job};
 
 /// Maximum weight of all waiting requests. Further callers wait for their turn.
 const QUEUE_BYTES: usize = 64 << 20;
 
-/// Maximum weight of the requests of one commit.
-const ROUND_BYTES: usize = 8 << 20;
+/// Maximum weight of the requests of one round.
+pub(super) const ROUND_BYTES: usize = 8 << 20;
 
-/// Weight of a request or a message without any bytes. It limits the number of them in a commit.
-const ITEM_BYTES: usize = 2 << 10;
+/// Size of the messages at which an entry takes no further request. One entry is in flight, so this
+/// bounds the time for which a registration waits behind messages.
+pub(super) const ENTRY_BYTES: usize = 256 << 10;
+
+/// Limit of an entry of the log: [`ENTRY_BYTES`], the largest request, and a sweep.
+pub const ENTRY_BYTES_MAX: usize = 6 << 20;
+
+/// Weight of a request or a message without any bytes. It limits the number of them in a round.
+pub(super) const ITEM_BYTES: usize = 2 << 10;
 
 /// Longest time from the arrival of a request to its answer. The rest of the caller's time limit is
 /// for the network.
-pub(super) const ANSWER_WITHIN: Duration = Duration::from_millis(2500);
+const ANSWER_WITHIN: Duration = Duration::from_millis(2500);
 
-/// Embedded store of a node. Dropping it ends the thread, which then closes the file.
-#[derive(Debug)]
-pub struct Engine {
-    settings: Arc<EngineSettings>,
-    weight: Arc<Semaphore>,
-    /// Start of the round that the thread is in.
-    busy_since: Arc<Lock<Option<Instant>>>,
-    thread: OnceLock<Result<StoreThread, Arc<io::Error>>>,
-}
+/// Outcome of a request.
+pub(super) type Answer = Result<StoreOutcome, StoreError>;
 
-#[derive(Debug)]
-struct StoreThread {
-    queue: mpsc::Sender<Task>,
-    _task: AbortOnDropHandle<()>,
-    _threads: Threads,
+/// Request in the queue.
+pub(super) struct Job {
+    pub(super) operation: StoreOperation,
+    pub(super) answer: oneshot::Sender<Answer>,
+    /// Share of the queue's bytes.
+    _weight: OwnedSemaphorePermit,
 }
 
 /// Work for the thread.
-enum Task {
+pub(super) enum Task {
     Request(Job),
-    /// Work that runs alone, between two commits.
-    Step(Box<dyn FnOnce(&mut FileWorker) + Send>),
+    Step(Step),
 }
+
+/// Work that runs alone, between two rounds, on a file that has all applied entries.
+pub(super) enum Step {
+    /// Lets the leader sweep.
+    Sweep,
+    Sync(oneshot::Sender<()>),
+    Disk(oneshot::Sender<DiskSpace>),
+    Export(oneshot::Sender<StoreCopy>),
+    /// Replaces the file by the copy of another node.
+    Install(Box<Draft>, oneshot::Sender<()>),
+    /// Like `Export`, and keeps all later entries in the log until `EndRewrite`.
+    BeginRewrite(oneshot::Sender<StoreCopy>),
+    /// Replaces the file by its own copy, if there is one. Answers whether it has.
+    EndRewrite(Option<Box<Draft>>, oneshot::Sender<bool>),
+    /// Reads the records of the single copy that follow a key.
+    ReadSingleCopy(Bytes, oneshot::Sender<Result<SingleCopyPage, StoreError>>),
+    /// Reads the last key that the file has.
+    LastKey(oneshot::Sender<Bytes>),
+    /// Proposes a page of the single copy.
+    Replicate(SingleCopyPage, oneshot::Sender<Result<(), StoreError>>),
+}
+
+/// State of a store that its thread shares with the node.
+#[derive(Debug)]
+pub(super) struct SharedState {
+    pub(super) settings: EngineSettings,
+    pub(super) backlog: Lock<Backlog>,
+    /// Signal of a new entry in the backlog.
+    pub(super) applied: Notify,
+    /// Size of all records.
+    pub(super) bytes: AtomicU64,
+    /// Start of the round that the thread is in.
+    pub(super) busy_since: Lock<Option<Instant>>,
+    /// Disk of another node with the least room.
+    pub(super) fullest_disk: Lock<Option<DiskSpace>>,
+    /// Signal that the leader has used `fullest_disk`.
+    pub(super) wants_disks: Notify,
+    /// Signal that the entries in the log no longer lead to the file.
+    pub(super) wants_purge: Notify,
+}
+
+/// Embedded store of a node. Clones are handles of the same store.
+#[derive(Debug, Clone)]
+pub struct Engine {
+    pub(super) shared: Arc<SharedState>,
+    weight: Arc<Semaphore>,
+    queue: mpsc::Sender<Task>,
+}
+
+/// Other end of an [`Engine`], for [`Host::run`](super::Host::run).
+#[derive(Debug)]
+pub struct TaskQueue(pub(super) mpsc::Receiver<Task>);
 
 /// Memory and work that a request or its answer takes, in bytes.
 pub(super) fn weight(operation: &StoreOperation) -> u32 {
@@ -66,7 +123,6 @@ pub(super) fn weight(operation: &StoreOperation) -> u32 {
             (read.bytes_max as usize + read.count_max as usize * ENTRY_OVERHEAD).min(PAGE_BYTES_MAX)
         }
         StoreOperation::Survey(_) => PAGE_BYTES_MAX,
-        StoreOperation::Export(_) => super::export::PAGE_WEIGHT,
         StoreOperation::Import(imports) => super::import::weight(imports),
         _ => 0,
     };
@@ -78,77 +134,168 @@ pub(super) fn append_weight(append: &Append) -> usize {
     append.body.len() + append.stream.key.len() + ITEM_BYTES
 }
 
-fn unavailable(why: &str) -> StoreError {
-    StoreError::Unavailable(why.to_owned())
+/// Usual size of the writes of one message.
+pub(super) fn append_bytes(append: &Append) -> usize {
+    const NUMBERS: usize = 150;
+    append.body.len() + append.stream.key.len() + NUMBERS
+}
+
+fn has_ended() -> io::Error {
+    io::Error::other("the message store has ended")
 }
 
 impl Engine {
-    /// Creates the engine, without a thread or a file.
-    pub fn new(settings: EngineSettings) -> Self {
-        Self {
-            settings: Arc::new(settings),
+    /// Creates the store without a thread or a file. Both begin with the first entry or request.
+    pub fn new(settings: EngineSettings) -> (Self, TaskQueue) {
+        let (queue, tasks) = mpsc::channel(QUEUE_BYTES / ITEM_BYTES);
+        let shared = SharedState {
+            settings,
+            backlog: Lock::default(),
+            applied: Notify::new(),
+            bytes: AtomicU64::new(0),
+            busy_since: Lock::default(),
+            fullest_disk: Lock::default(),
+            wants_disks: Notify::new(),
+            wants_purge: Notify::new(),
+        };
+
+        let engine = Self {
+            shared: Arc::new(shared),
             weight: Arc::new(Semaphore::new(QUEUE_BYTES)),
-            busy_since: Arc::default(),
-            thread: OnceLock::new(),
+            queue,
+        };
+        (engine, TaskQueue(tasks))
+    }
+
+    /// Notes an applied entry whose writes count.
+    pub fn note(&self, progress: StoreProgress) {
+        self.shared.backlog.lock().push(progress);
+        self.shared.applied.notify_one();
+    }
+
+    /// Notes a snapshot that has replaced the state.
+    pub fn note_snapshot(&self, progress: StoreProgress) {
+        *self.shared.backlog.lock() = Backlog::at(progress);
+    }
+
+    /// Size of all records, in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.shared.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether the log has ever had writes.
+    pub(super) fn is_used(&self) -> bool {
+        self.shared.backlog.lock().progress.revision > 0
+    }
+
+    /// Waits until all applied entries are durable in the file.
+    ///
+    /// # Errors
+    /// If the store has ended.
+    pub async fn sync(&self) -> io::Result<()> {
+        if self.is_used() {
+            self.run(Step::Sync).await?;
+        }
+        Ok(())
+    }
+
+    /// Begins a copy with all applied entries; `None` if the log has never had writes.
+    ///
+    /// # Errors
+    /// If the store has ended.
+    pub async fn export(&self) -> io::Result<Option<StoreCopy>> {
+        if !self.is_used() {
+            return Ok(None);
+        }
+        self.run(Step::Export).await.map(Some)
+    }
+
+    /// Takes the parts of another node's copy in place of the file, unless the file is newer.
+    ///
+    /// # Errors
+    /// If the copy is damaged, or would leave the log less than its reserve.
+    pub async fn import(&self, parts: BoxStream<'_, io::Result<Bytes>>) -> io::Result<()> {
+        let draft = self.receive(parts).await.map_err(io::Error::other)?;
+        self.run(|done| Step::Install(Box::new(draft), done)).await
+    }
+
+    /// Writes the parts of a copy into a new file.
+    pub(super) async fn receive(
+        &self,
+        mut parts: BoxStream<'_, io::Result<Bytes>>,
+    ) -> Result<Draft, FileError> {
+        let mut incoming = None::<IncomingCopy>;
+        while let Some(part) = parts.try_next().await.map_err(FileError::Copy)? {
+            let dir = self.shared.settings.dir.clone();
+            let write = move || {
+                let from = &mut &part[..];
+                let mut incoming = incoming.map_or_else(|| IncomingCopy::begin(&dir, from), Ok)?;
+                incoming.write(from)?;
+                Ok::<_, FileError>(incoming)
+            };
+            let written = run_blocking(write).await.map_err(io::Error::from)??;
+
+            let DiskSpace { free, reserve } = self.run(Step::Disk).await?;
+            let needed = written.bytes_left() + reserve + reserve / 2;
+            if free < needed {
+                return Err(FileError::NoRoomForCopy { free, needed });
+            }
+            incoming = Some(written);
+        }
+
+        let empty = || FileError::Copy(io::ErrorKind::UnexpectedEof.into());
+        incoming.ok_or_else(empty)?.finish()
+    }
+
+    /// Runs a step on the thread, without a time limit.
+    pub(super) async fn run<T>(
+        &self,
+        step: impl FnOnce(oneshot::Sender<T>) -> Step,
+    ) -> io::Result<T> {
+        let (answer, answered) = oneshot::channel();
+        let sent = self.queue.send(Task::Step(step(answer))).await;
+        sent.map_err(|_| has_ended())?;
+        answered.await.map_err(|_| has_ended())
+    }
+
+    /// Lets the leader remove what is due.
+    pub fn sweep(&self) {
+        if self.is_used() {
+            // A full queue has rounds anyway.
+            let _ = self.queue.try_send(Task::Step(Step::Sweep));
         }
     }
 
     /// Queues a request, and returns the wait for its answer. Requests take effect in this order.
     pub(super) async fn submit(
         &self,
-        seen: Option<Checkpoint>,
         operation: StoreOperation,
     ) -> impl Future<Output = Answer> + use<> {
         let deadline = Deadline::after(ANSWER_WITHIN);
-        let queued = deadline.limit(self.enqueue(seen, operation)).await;
+        let queued = deadline.limit(self.enqueue(operation)).await;
 
         async move {
-            let answer =
-                queued.unwrap_or_else(|_| Err(unavailable("the message store is overloaded")))?;
+            let overloaded =
+                || StoreError::Unavailable(String::from("the message store is overloaded"));
+            let answer = queued.unwrap_or_else(|_| Err(overloaded()))?;
             match deadline.limit(answer).await {
                 Ok(Ok(answer)) => answer,
                 _ => Err(StoreError::Unknown(String::from(
-                    "the disk of the message store did not answer in time",
+                    "no majority of the directory nodes has answered the message store in time",
                 ))),
             }
         }
     }
 
-    /// Runs a step on the thread, without a time limit. Steps run in the order of these calls.
-    pub(super) async fn run<T: Send + 'static>(
-        &self,
-        step: impl FnOnce(&mut FileWorker) -> Result<T, EngineError> + Send + 'static,
-    ) -> Result<T, EngineError> {
-        let thread = self.thread()?;
-        let (answer, answered) = oneshot::channel();
-        let step = Task::Step(Box::new(move |worker| drop(answer.send(step(worker)))));
-
-        thread
-            .queue
-            .send(step)
-            .await
-            .map_err(|_| EngineError::Ended)?;
-        answered.await.map_err(|_| EngineError::Ended)?
-    }
-
-    pub(super) fn dir(&self) -> &Path {
-        &self.settings.dir
-    }
-
     async fn enqueue(
         &self,
-        seen: Option<Checkpoint>,
         operation: StoreOperation,
     ) -> Result<oneshot::Receiver<Answer>, StoreError> {
-        let thread = self.thread()?;
-        if self
-            .busy_since
-            .lock()
-            .is_some_and(|since| since.elapsed() > ANSWER_WITHIN)
-        {
-            return Err(unavailable(
-                "the message store checks its file after a failure, or waits for its disk",
-            ));
+        let busy_since = *self.shared.busy_since.lock();
+        if busy_since.is_some_and(|since| since.elapsed() > ANSWER_WITHIN) {
+            return Err(StoreError::NotServing(String::from(
+                "the message store waits for its disk, or for a majority of the directory nodes",
+            )));
         }
 
         let permit = Arc::clone(&self.weight)
@@ -156,86 +303,13 @@ impl Engine {
             .await;
         let (answer, receiver) = oneshot::channel();
         let job = Job {
-            seen,
             operation,
             answer,
             _weight: permit.expect("the semaphore stays open"),
         };
 
-        thread
-            .queue
-            .send(Task::Request(job))
-            .await
-            .map_err(|_| EngineError::Ended)?;
+        let sent = self.queue.send(Task::Request(job)).await;
+        sent.map_err(|_| StoreError::NotServing(has_ended().to_string()))?;
         Ok(receiver)
-    }
-
-    /// Thread of the store, which the first call starts.
-    fn thread(&self) -> Result<&StoreThread, EngineError> {
-        let started = self.thread.get_or_init(|| self.start().map_err(Arc::new));
-        started
-            .as_ref()
-            .map_err(|error| EngineError::NoThread(Arc::clone(error)))
-    }
-
-    fn start(&self) -> io::Result<StoreThread> {
-        let threads = Threads::start(1, "store")?;
-        let (queue, jobs) = mpsc::channel(QUEUE_BYTES / ITEM_BYTES);
-        let task = threads.handle().spawn(work(
-            Arc::clone(&self.settings),
-            jobs,
-            Arc::clone(&self.busy_since),
-        ));
-
-        Ok(StoreThread {
-            queue,
-            _task: AbortOnDropHandle::new(task),
-            _threads: threads,
-        })
-    }
-}
-
-/// Only task of the thread, so it may block. Requests that arrive during a commit share the next.
-async fn work(
-    settings: Arc<EngineSettings>,
-    mut queue: mpsc::Receiver<Task>,
-    busy_since: Arc<Lock<Option<Instant>>>,
-) {
-    let mut worker = FileWorker::new(settings);
-    loop {
-        let sweep_due = Deadline::since(worker.next_sweep(), Duration::ZERO);
-        let mut next = match sweep_due.limit(queue.recv()).await {
-            Ok(None) => return,
-            Ok(job) => job,
-            Err(_) => None,
-        };
-
-        let mut jobs = Vec::new();
-        let mut steps = Vec::new();
-        let mut bytes = 0;
-        while let Some(task) = next {
-            match task {
-                Task::Request(job) => {
-                    bytes += weight(&job.operation) as usize;
-                    jobs.push(job);
-                }
-                Task::Step(step) => {
-                    bytes += ITEM_BYTES;
-                    steps.push(step);
-                }
-            }
-            next = if bytes < ROUND_BYTES {
-                queue.try_recv().ok()
-            } else {
-                None
-            };
-        }
-
-        *busy_since.lock() = Some(Instant::now());
-        worker.round(jobs);
-        for step in steps {
-            step(&mut worker);
-        }
-        *busy_since.lock() = None;
     }
 }

@@ -42,6 +42,11 @@ impl Evictions {
         !self.debts.is_empty()
     }
 
+    pub(super) fn forget_debts(&mut self) {
+        self.debts.clear();
+        self.owed = 0;
+    }
+
     /// Adds the latest evictions to the metric.
     pub(super) fn export_metrics(&mut self, process: &Arc<str>) {
         for (kind, count) in [

@@ -1,48 +1,58 @@
-//! Database file of the embedded store, with its incarnations and eras.
+//! Database file of the embedded store on one node.
 //!
-//! A restart loses nothing, so it begins no era. A rollback shows in one of two ways: a caller or a
-//! [`Receipt`] has a [`Checkpoint`] that the file does not contain, or a file is a copy.
+//! Most commits are not synced: the file records the revision of its latest writes, and after a
+//! crash the log has those that follow.
 
 use std::fs::{self, DirBuilder, File};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-use redb::{Database, Error, ReadOnlyTable, ReadableDatabase};
-use switchboard_runtime::{clock, random};
-use switchboard_wire::store_link::Checkpoint;
+use redb::{
+    Database, Durability, Error, ReadOnlyTable, ReadableDatabase, ReadableTable, WriteTransaction,
+};
+use switchboard_directory::Revision;
+use switchboard_runtime::clock;
 
-use super::copy::OutgoingCopy;
 use super::error::FileError;
-use super::first_appends::FirstAppends;
-use super::folder::{DAMAGED, NAME};
 use super::ledger::Ledger;
-use super::receipt::{self, Receipt};
-use super::records::{FORMAT, FORMAT_KEY, FileState, Raw, STATE_KEY, TABLE, encode, get};
+use super::records::{FORMAT, FORMAT_KEY, FileState, HEAD, Raw, STATE_KEY, TABLE, encode, get};
+use super::single_copy;
 use super::transaction::Records;
+use super::writes::Write;
+
+/// Name of the store's file.
+pub(super) const NAME: &str = "store.redb";
+
+/// Name of the latest file that was damaged.
+pub(super) const DAMAGED: &str = "store.damaged";
 
 /// Memory for pages of the file. The cache of the operating system holds more.
-pub(super) const CACHE_BYTES: usize = 32 << 20;
+const CACHE_BYTES: usize = 32 << 20;
 
-/// Incarnations that the file remembers. A caller that missed more causes a needless era.
-const CHECKPOINTS_MAX: usize = 64;
+/// Bytes of writes between two syncs. A sync of more would delay the flushes of the log.
+const SYNC_BYTES: usize = 4 << 20;
+
+/// Bytes that each commit counts for. The pages that it frees are reused only after a sync.
+const COMMIT_BYTES: usize = 8 << 10;
 
 /// Open database.
 pub(super) struct StoreFile {
     database: Database,
-    /// `None` until the first commit of this incarnation.
-    receipt: Option<Receipt>,
     /// State as of the next commit.
     pub(super) state: FileState,
     /// Room of each app, as of the next commit.
     pub(super) ledger: Ledger,
-    /// Whether no head from before this incarnation can look continuous.
-    is_fresh: bool,
-    /// Eras that began since the caller last took this number.
-    pub(super) new_eras: u64,
-    /// Copy that is being read.
-    pub(super) copy: Option<OutgoingCopy>,
-    pub(super) first_appends: FirstAppends,
+    unsynced: usize,
+}
+
+/// Transaction that waits for its commit or its abort.
+pub(super) struct Prepared {
+    transaction: WriteTransaction,
+    before: FileState,
+    /// Writes for the log; empty if the transaction has changed no record.
+    pub(super) writes: Vec<u8>,
 }
 
 /// Runs work on the database, which may panic on a damaged file.
@@ -52,183 +62,230 @@ pub(super) fn catch_panic<T, E: From<Error>>(work: impl FnOnce() -> Result<T, E>
 }
 
 impl StoreFile {
-    /// Opens or creates the file, and verifies all its checksums. Sets a damaged file aside.
+    /// Opens the file of a folder, and verifies all its checksums. An empty file takes the place of
+    /// one that is missing, damaged or of format 1.
     pub(super) fn open(dir: &Path) -> Result<Self, FileError> {
-        match catch_panic(|| Self::open_as_it_is(dir)) {
+        make_folder(dir)?;
+        let path = dir.join(NAME);
+
+        let set_aside = |name| {
+            fs::rename(&path, dir.join(name))?;
+            Self::at(&path)
+        };
+
+        let file = match catch_panic(|| Self::at(&path)) {
+            Err(FileError::Format(single_copy::FORMAT)) => set_aside(single_copy::NAME)?,
             Err(FileError::Damaged(error)) => {
-                let aside = dir.join(DAMAGED);
-                fs::rename(dir.join(NAME), &aside).map_err(Error::Io)?;
                 tracing::error!(
                     %error,
-                    to = %aside.display(),
-                    "the file of the message store is damaged and was set aside; clients see its messages as gaps"
+                    to = %dir.join(DAMAGED).display(),
+                    "the file of the message store is damaged and was set aside"
                 );
-
-                catch_panic(|| Self::open_as_it_is(dir)).map(|file| Self {
-                    new_eras: 1,
-                    ..file
-                })
+                set_aside(DAMAGED)?
             }
-            opened => opened,
-        }
-    }
-
-    fn open_as_it_is(dir: &Path) -> Result<Self, FileError> {
-        let (database, _) = open_database(dir, NAME)?;
-        Self::of(database, dir)
-    }
-
-    /// Begins an incarnation with the open database of the folder.
-    pub(super) fn of(database: Database, dir: &Path) -> Result<Self, FileError> {
-        let created_ns = clock::created_ns(&fs::metadata(dir.join(NAME)).map_err(Error::Io)?);
-        let stored = stored_state(&database)?;
-        let is_fresh = stored.is_none();
-        let mut file = Self {
-            database,
-            receipt: None,
-            state: stored.unwrap_or_default(),
-            ledger: Ledger::default(),
-            is_fresh,
-            new_eras: 0,
-            copy: None,
-            first_appends: FirstAppends::new(),
+            opened => opened?,
         };
 
-        // A copy has the records of its original, but a creation time of its own.
-        let known_ns = std::mem::replace(&mut file.state.created_ns, created_ns);
-        if known_ns.is_some() && known_ns != created_ns {
-            file.begin_era("the file is a copy");
-        }
-
-        let current = Checkpoint {
-            incarnation: random::number(),
-            commit: 0,
-        };
-        file.state.checkpoints.insert(0, current);
-
-        let receipts = receipt::all_in(dir).map_err(Error::Io)?;
-        for found in &receipts {
-            if found.is_copy {
-                file.begin_era("the folder of the file is a copy");
-            }
-            file.compare(found.checkpoint);
-        }
-
-        // This commit stores the incarnation and any new era before the former receipts are
-        // removed.
-        file.write(|mut records| {
-            records.table.insert(FORMAT_KEY, &*encode(&FORMAT))?;
-            Ok(())
-        })?;
-        file.ledger = Ledger::of(&file.snapshot()?)?;
-        file.receipt =
-            Some(Receipt::replace(dir, file.checkpoint(), &receipts).map_err(Error::Io)?);
+        sync_names(dir)?;
         Ok(file)
     }
 
-    /// Checkpoint of the latest commit.
-    pub(super) fn checkpoint(&self) -> Checkpoint {
-        self.state.checkpoints[0]
-    }
-
-    /// Begins an era unless the file contains the checkpoint. Returns whether a commit has to
-    /// follow.
-    pub(super) fn compare(&mut self, seen: Checkpoint) -> bool {
-        let known = self
-            .state
-            .checkpoints
-            .iter()
-            .position(|checkpoint| checkpoint.incarnation == seen.incarnation);
-        // Index 0 is the running incarnation, which has lost nothing.
-        if known.is_some_and(|at| at == 0 || seen.commit <= self.state.checkpoints[at].commit) {
-            return false;
-        }
-
-        self.begin_era("the file lacks a state that it once had");
-        // The era covers all that this incarnation has lost, whoever reports it after a restart.
-        self.state
-            .checkpoints
-            .retain(|checkpoint| checkpoint.incarnation != seen.incarnation);
-        let covered = Checkpoint {
-            commit: u64::MAX,
-            ..seen
+    /// Opens or creates the file at a path.
+    pub(super) fn at(path: &Path) -> Result<Self, FileError> {
+        let database = open_database(path)?;
+        let state = match format_of(&database)? {
+            Some(FORMAT) => get(&read_table(&database)?, STATE_KEY)?,
+            Some(other) => return Err(FileError::Format(other)),
+            None => None,
         };
-        self.state.checkpoints.insert(1, covered);
-        true
+
+        let state = match state {
+            Some(state) => state,
+            None => FileState {
+                created_ns: created_ns(path)?,
+                ..FileState::default()
+            },
+        };
+        Ok(Self::of(database, state)?)
     }
 
-    /// All losses precede the incarnation, so one era in it is enough.
-    fn begin_era(&mut self, reason: &str) {
-        if !std::mem::replace(&mut self.is_fresh, true) {
-            tracing::warn!(
-                reason,
-                "the message store may have been rolled back; clients see a gap in each stream"
-            );
-            self.state.era += 1;
-            self.new_eras += 1;
-        }
+    /// Gives a database this state and the current format.
+    pub(super) fn of(database: Database, state: FileState) -> Result<Self, Error> {
+        let mut file = Self {
+            database,
+            state,
+            ledger: Ledger::default(),
+            unsynced: 0,
+        };
+
+        let transaction = file.database.begin_write()?;
+        transaction
+            .open_table(TABLE)?
+            .insert(FORMAT_KEY, &*encode(&FORMAT))?;
+        file.finish(transaction, SYNC_BYTES)?;
+
+        file.ledger = Ledger::of(&file.snapshot()?)?;
+        Ok(file)
     }
 
     /// Records as of the latest commit.
     pub(super) fn snapshot(&self) -> Result<ReadOnlyTable<Raw, Raw>, Error> {
-        Ok(self.database.begin_read()?.open_table(TABLE)?)
+        read_table(&self.database)
     }
 
-    /// Runs one transaction and syncs it. After an error the file has to be opened again.
+    /// Runs a transaction whose writes other nodes have to repeat. After an error of any method,
+    /// the file has to be opened again.
+    pub(super) fn prepare(
+        &mut self,
+        work: impl FnOnce(Records<'_>) -> Result<(), Error>,
+    ) -> Result<Prepared, Error> {
+        let transaction = self.database.begin_write()?;
+        let before = self.state.clone();
+        let mut writes = Vec::new();
+        work(Records {
+            table: transaction.open_table(TABLE)?,
+            state: &mut self.state,
+            ledger: &mut self.ledger,
+            writes: Some(&mut writes),
+        })?;
+
+        let FileState { era, streams, .. } = self.state;
+        if !writes.is_empty() {
+            Write::Counters { era, streams }.append_to(&mut writes);
+        }
+        Ok(Prepared {
+            transaction,
+            before,
+            writes,
+        })
+    }
+
+    /// Commits a transaction that the log has at this revision.
+    pub(super) fn commit(&mut self, prepared: Prepared, revision: Revision) -> Result<(), Error> {
+        self.state.revision = revision;
+        self.finish(prepared.transaction, prepared.writes.len())
+    }
+
+    /// Undoes a transaction, also in the ledger.
+    pub(super) fn abort(&mut self, prepared: Prepared) -> Result<(), Error> {
+        let mut heads = Vec::new();
+        for write in Write::all_in(&prepared.writes)? {
+            if let Write::Put { key, .. } | Write::Remove { key } = write
+                && key.starts_with(&[HEAD])
+            {
+                heads.push(key);
+            }
+        }
+        heads.sort_unstable();
+        heads.dedup();
+
+        let committed = self.snapshot()?;
+        let changed = prepared.transaction.open_table(TABLE)?;
+        for key in heads {
+            let from = changed.get(key)?;
+            let to = committed.get(key)?;
+            let from = from.as_ref().map(|head| head.value());
+            self.ledger
+                .replace(key, from, to.as_ref().map(|head| head.value()))?;
+        }
+        drop(changed);
+
+        if !prepared.writes.is_empty() {
+            self.ledger.forget_plans();
+        }
+        self.state = prepared.before;
+        Ok(prepared.transaction.abort()?)
+    }
+
+    /// Commits changes of about this size that no other node has to repeat.
     pub(super) fn write(
         &mut self,
+        bytes: usize,
         work: impl FnOnce(Records<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let transaction = self.database.begin_write()?;
-        let state = &mut self.state;
         work(Records {
             table: transaction.open_table(TABLE)?,
-            state,
+            state: &mut self.state,
             ledger: &mut self.ledger,
-            copy: self.copy.as_mut(),
+            writes: None,
         })?;
+        self.finish(transaction, bytes)
+    }
 
-        state.bytes_peak = state.bytes_peak.max(state.bytes);
-        state.checkpoints.truncate(CHECKPOINTS_MAX);
-        state.checkpoints[0].commit += 1;
+    /// Makes all commits and the state durable.
+    pub(super) fn sync(&mut self) -> Result<(), Error> {
+        self.write(SYNC_BYTES, |_| Ok(()))
+    }
+
+    pub(super) fn is_synced(&self) -> bool {
+        self.unsynced == 0
+    }
+
+    fn finish(&mut self, mut transaction: WriteTransaction, bytes: usize) -> Result<(), Error> {
+        self.state.bytes_peak = self.state.bytes_peak.max(self.state.bytes);
         transaction
             .open_table(TABLE)?
-            .insert(STATE_KEY, &*encode(state))?;
-        transaction.commit()?;
+            .insert(STATE_KEY, &*encode(&self.state))?;
 
-        // A receipt that is ahead of the file would look like a rollback, so it follows the commit.
-        if let Some(receipt) = &mut self.receipt {
-            receipt.advance(state.checkpoints[0])?;
+        self.unsynced += bytes + COMMIT_BYTES;
+        if self.unsynced < SYNC_BYTES {
+            transaction.set_durability(Durability::None)?;
+        } else {
+            self.unsynced = 0;
         }
-        Ok(())
+        Ok(transaction.commit()?)
     }
 }
 
-/// Database, and the creation time of its file.
-pub(super) fn open_database(dir: &Path, name: &str) -> Result<(Database, Option<u64>), Error> {
-    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    let path = dir.join(name);
-    let database = Database::builder()
+/// Opens or creates a database, and verifies all its checksums.
+pub(super) fn open_database(path: &Path) -> Result<Database, Error> {
+    Ok(Database::builder()
         .set_cache_size(CACHE_BYTES)
         .set_check_integrity_on_open(true)
-        .create(&path)?;
+        .create(path)?)
+}
 
-    // The names have to survive a power cut, too.
+pub(super) fn read_table(database: &Database) -> Result<ReadOnlyTable<Raw, Raw>, Error> {
+    Ok(database.begin_read()?.open_table(TABLE)?)
+}
+
+/// Format of a database; `None` before its first commit.
+pub(super) fn format_of(database: &Database) -> Result<Option<u32>, Error> {
+    match read_table(database) {
+        Err(Error::TableDoesNotExist(_)) => Ok(None),
+        table => get(&table?, FORMAT_KEY),
+    }
+}
+
+/// Creation time of a file. A copy has the records of its original, but a time of its own.
+pub(super) fn created_ns(path: &Path) -> io::Result<Option<u64>> {
+    Ok(clock::created_ns(&fs::metadata(path)?))
+}
+
+pub(super) fn make_folder(dir: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)
+}
+
+/// Makes the names of a folder and of its files survive a power cut.
+pub(super) fn sync_names(dir: &Path) -> io::Result<()> {
     for folder in [dir, &dir.join("..")] {
         File::open(folder)?.sync_all()?;
     }
-    Ok((database, clock::created_ns(&fs::metadata(path)?)))
+    Ok(())
 }
 
-pub(super) fn stored_state(database: &Database) -> Result<Option<FileState>, FileError> {
-    let transaction = database.begin_read().map_err(Error::from)?;
-    let table = match transaction.open_table(TABLE) {
-        Err(redb::TableError::TableDoesNotExist(_)) => return Ok(None),
-        table => table.map_err(Error::from)?,
-    };
-
-    match get(&table, FORMAT_KEY)? {
-        Some(format) if format > FORMAT => Err(FileError::LaterFormat(format)),
-        _ => Ok(get(&table, STATE_KEY)?),
+/// Removes the files of a folder whose names begin in one of these ways.
+pub(super) fn remove_files(dir: &Path, starts: &[&str]) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if starts
+            .iter()
+            .any(|start| name.to_string_lossy().starts_with(start))
+        {
+            fs::remove_file(entry.path())?;
+        }
     }
+    Ok(())
 }

@@ -9,9 +9,11 @@ use switchboard_directory::Retention;
 use switchboard_wire::store_backup::{Import, ImportCounts};
 use switchboard_wire::stored::{Entry, Position, StoreError};
 
-use super::export::ITEM_WEIGHT;
 use super::records::{Head, OldestMessage, decode, encode, get, head_key, message_key};
 use super::streams::{ENTRY_OVERHEAD, StreamWriter, ms, position_at};
+
+/// Weight of a stream or a message without any bytes.
+const ITEM_WEIGHT: usize = 1000;
 
 /// Weight of imports, which is more than their encoded size.
 pub(super) fn weight(imports: &[Import]) -> usize {

@@ -300,6 +300,12 @@ impl Ledger {
         self.review.follow(rules, &self.apps, self.stamp);
     }
 
+    /// Forgets the removals that are due. Only the leader plans them, and only on its own commits.
+    pub(super) fn forget_plans(&mut self) {
+        self.review = Review::default();
+        self.evictions.forget_debts();
+    }
+
     pub(super) fn app(&self, app: &str) -> Option<&AppUsage> {
         self.apps.get(app)
     }

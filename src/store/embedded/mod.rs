@@ -1,50 +1,48 @@
-//! Embedded engine: a redb file on one directory node.
+//! Embedded engine: a redb file on every directory node, whose writes travel in the Raft log.
 //!
-//! - `client`: the store as any process uses it; `caller`: its requests; `pauses`: their waits
-//! - `placement`: the node with the store; `connection`: the link to it; `server`: its other end
-//! - `host`: the store on a node, open while the directory names the node; `folder`: its files
-//! - `handover`: moves and compactions; `move_steps`: their steps on the thread
-//! - `copy`: the records of a move or a compaction; `copies`: their progress and results
-//! - `first_appends`: starts of streams for clients that came during a restart
-//! - `engine`: bounded queue, and the thread that works on it; `settings`: its settings
-//! - `worker`: work of that thread: opens the file, and commits requests in groups
-//! - `file`: the database, its state and its eras; `room`: limits of its growth
+//! The leader runs a transaction, proposes its writes, and commits it when the log has them. The
+//! other nodes repeat these writes without a decision of their own. So clocks, tags and evictions
+//! need not be deterministic. The flush of the log is the only one that a message waits for.
+//!
+//! - `client`: the store as any process uses it; `caller`: its requests and their retries
+//! - `placement`: the node that serves; `connection`: links to nodes; `server`: their other end
+//! - `host`: the store on a node, and the duties of the leader; `erasure`: compactions
+//! - `engine`: bounded queue of the store's thread; `settings`: its settings
+//! - `log`: the log as the store needs it; `backlog`: its entries that the file may lack
+//! - `worker`: work of the thread on any node; `round`: requests at the leader
+//! - `file`: the database and its state; `room`: limits of its growth
 //! - `usage`: the use of the room, and whether the store counts as full
-//! - `receipt`: the latest commit, as the name of a file beside the database
 //! - `streams`: appends, reads, deletes and sweeps; `records`: their stored form
-//! - `transaction`: writes of records; `error`: failures of files, of the thread and of links
+//! - `transaction`: changes of records; `writes`: their form in the log
 //! - `ledger`: room of each app and account; `survey`: the same for operators
 //! - `eviction`: removals for the shares of others; `review`: removals after a change of the rules
-//! - `export`, `import`: pages of a backup
-//! - `stopped`: the file of a stopped node; `overlay`: its repair in memory
+//! - `copy`: all records, for other nodes and for backups; `restored`: the store of a new cluster
+//! - `single_copy`: a file of format 1; `import`: messages of a backup of messages
+//! - `error`: failures of files and of links
 
+mod backlog;
 mod caller;
 mod client;
 mod connection;
-mod copies;
 mod copy;
 mod engine;
+mod erasure;
 mod error;
 mod eviction;
-mod export;
 mod file;
-mod first_appends;
-mod folder;
-mod handover;
 mod host;
 mod import;
 mod ledger;
-mod move_steps;
-mod overlay;
-mod pauses;
+mod log;
 mod placement;
-mod receipt;
 mod records;
+mod restored;
 mod review;
 mod room;
+mod round;
 mod server;
 mod settings;
-mod stopped;
+mod single_copy;
 mod streams;
 mod survey;
 #[cfg(test)]
@@ -52,17 +50,21 @@ mod tests;
 mod transaction;
 mod usage;
 mod worker;
+mod writes;
 
 pub(crate) use client::EmbeddedClient;
-pub use engine::Engine;
+pub use copy::{StoreCopy, verify_copy};
+pub use engine::{ENTRY_BYTES_MAX, Engine, TaskQueue};
+pub use erasure::PADDING_BYTES;
 pub use error::FileError;
 pub use host::Host;
+pub use log::{Log, Membership};
 pub(crate) use placement::ClusterChoice;
+pub use restored::RestoredStore;
 pub use review::ConfirmedRules;
-pub use room::{DiskSpace, SIZE_MAX_DEFAULT};
+pub use room::SIZE_MAX_DEFAULT;
 pub use server::serve;
 pub use settings::EngineSettings;
-pub use stopped::{StoppedStore, StoppedStoreError};
 
 /// Folder of the store in a data directory.
 pub const FOLDER: &str = "messages";

@@ -1,5 +1,6 @@
-//! Knowledge of a process about the node with the embedded store.
+//! Knowledge of a process about the nodes with the embedded store.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,32 +8,20 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use switchboard_directory::StoreChoice;
 use switchboard_peer::Directory;
-use switchboard_push::view::{FreshnessError, LINEARIZE_MAX, View};
+use switchboard_push::view::View;
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
-use switchboard_wire::store_copy::{PlannedStop, StoreAnswer};
-
-use super::error::LookupError;
 
 /// Longest wait for the addresses of the directory nodes.
 const MEMBERS_WITHIN: Duration = Duration::from_millis(2500);
 
-/// Longest wait for the news of a planned stop. It delays the first error about a dead store.
-const RESTART_WITHIN: Duration = Duration::from_secs(1);
-
-/// Source of the node with the store.
+/// Source of the node that serves the store.
 pub(crate) trait Placement: Debug + Send + Sync {
-    /// Choice of the cluster, while that is the embedded store. It may be old.
+    /// Choice of the cluster. It may be old.
     fn choice(&self) -> Option<StoreChoice>;
 
-    /// Waits until [`Self::choice`] shows all changes from before this call.
-    fn confirm(&self) -> BoxFuture<'_, Result<(), FreshnessError>>;
-
-    /// Peer address of a node, or the reason why it is not known.
-    fn address(&self, node: u64) -> BoxFuture<'_, Result<String, LookupError>>;
-
-    /// Planned stop that a directory node knows of.
-    fn planned_stop(&self) -> BoxFuture<'_, Option<PlannedStop>>;
+    /// Peer addresses of all nodes, if one of them answers.
+    fn addresses(&self) -> BoxFuture<'_, Option<BTreeMap<u64, String>>>;
 }
 
 /// Placement as the directory has it.
@@ -49,42 +38,20 @@ impl Debug for ClusterChoice {
 
 impl Placement for ClusterChoice {
     fn choice(&self) -> Option<StoreChoice> {
-        self.view
-            .store_choice()
-            .filter(|choice| !choice.is_external)
+        self.view.store_choice()
     }
 
-    fn confirm(&self) -> BoxFuture<'_, Result<(), FreshnessError>> {
-        self.view.refresh(LINEARIZE_MAX)
-    }
-
-    fn address(&self, node: u64) -> BoxFuture<'_, Result<String, LookupError>> {
+    fn addresses(&self) -> BoxFuture<'_, Option<BTreeMap<u64, String>>> {
         Box::pin(async move {
-            let Ok(Answer::Cluster(cluster)) = self
+            let answer = self
                 .directory
-                .ask(DirectoryRequest::Cluster, MEMBERS_WITHIN)
-                .await
-            else {
-                return Err(LookupError::NoAnswer);
+                .ask(DirectoryRequest::Cluster, MEMBERS_WITHIN);
+            let Ok(Answer::Cluster(cluster)) = answer.await else {
+                return None;
             };
 
-            let member = cluster.members.into_iter().find(|member| member.id == node);
-            member
-                .map(|member| member.peer)
-                .ok_or(LookupError::NoMember)
-        })
-    }
-
-    fn planned_stop(&self) -> BoxFuture<'_, Option<PlannedStop>> {
-        Box::pin(async move {
-            match self
-                .directory
-                .ask(DirectoryRequest::StoreRestart, RESTART_WITHIN)
-                .await
-            {
-                Ok(Answer::Store(StoreAnswer::Restart(stop))) => stop,
-                _ => None,
-            }
+            let members = cluster.members.into_iter();
+            Some(members.map(|member| (member.id, member.peer)).collect())
         })
     }
 }

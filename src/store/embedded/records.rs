@@ -5,11 +5,11 @@
 use redb::{ReadableTable, TableDefinition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
-use switchboard_wire::store_link::Checkpoint;
+use switchboard_directory::Revision;
 use switchboard_wire::stored::{Entry, Link, Position};
 
 /// Version of the records. A file of a later version is left alone.
-pub(super) const FORMAT: u32 = 1;
+pub(super) const FORMAT: u32 = 2;
 
 /// Type of keys and values. One type keeps the generic code of redb small.
 pub(super) type Raw = &'static [u8];
@@ -24,6 +24,9 @@ pub(super) const STATE_KEY: &[u8] = b"S";
 
 /// First byte of the key of a [`Head`].
 pub(super) const HEAD: u8 = b'H';
+
+/// First byte of the key of a message.
+pub(super) const MESSAGE: u8 = b'M';
 
 /// Length of the part of a [`due_key`] before the key of its record.
 pub(super) const DUE_PREFIX: usize = 9;
@@ -40,8 +43,10 @@ pub(super) struct FileState {
     pub(super) streams: u64,
     /// Creation time of the file in the file system, in ns. A copy has another one.
     pub(super) created_ns: Option<u64>,
-    /// Last commit of each recent incarnation, with the current one first.
-    pub(super) checkpoints: Vec<Checkpoint>,
+    /// Cluster whose log the writes came from.
+    pub(super) cluster_id: u64,
+    /// Entry of that log with the latest writes.
+    pub(super) revision: Revision,
 }
 
 /// End of a stream, with a summary of its messages.
@@ -134,7 +139,17 @@ pub(super) fn heads<'t>(
 
 /// Key of an `Entry`.
 pub(super) fn message_key(stream: u64, offset: u64) -> Vec<u8> {
-    [&b"M"[..], &stream.to_be_bytes(), &offset.to_be_bytes()].concat()
+    [&[MESSAGE][..], &stream.to_be_bytes(), &offset.to_be_bytes()].concat()
+}
+
+/// Key that precedes all messages of the stream that a [`message_key`] belongs to.
+pub(super) fn first_message_key(key: &[u8]) -> &[u8] {
+    &key[..key.len().saturating_sub(size_of::<u64>())]
+}
+
+/// Whether a record belongs to a stream. The others describe the file.
+pub(super) fn is_of_stream(key: &[u8]) -> bool {
+    key != FORMAT_KEY && key != STATE_KEY
 }
 
 /// Key of a [`KeyRecord`].

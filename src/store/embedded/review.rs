@@ -36,15 +36,12 @@ pub struct ConfirmedRules {
 }
 
 impl ConfirmedRules {
-    /// Rules of a view; `None` if the view was never confirmed, or has the store elsewhere.
-    pub fn of(view: &dyn View, node: u64) -> Option<Self> {
+    /// Rules of a view; `None` if the view was never confirmed.
+    pub fn of(view: &dyn View) -> Option<Self> {
         // In this order, the time is never later than the rules.
         let confirmed = Instant::now().checked_sub(view.staleness()?)?;
         let rules = view.message_rules();
-        rules
-            .store()
-            .filter(|store| !store.is_external && store.node == node)
-            .map(|_| Self { rules, confirmed })
+        Some(Self { rules, confirmed })
     }
 }
 

@@ -5,6 +5,7 @@
 //! from the largest party beside it. Every other party is refused, and loses nothing for that.
 
 use switchboard_directory::limits::SHARES;
+use switchboard_wire::store_link::DiskSpace;
 use switchboard_wire::stored::{StoreError, sender_of};
 
 use super::ledger::{Account, AppAccount, AppUsage, LargeStream, Ledger};
@@ -39,19 +40,11 @@ const QUARTERS_GROWTH: u64 = 8;
 /// Remedies that every admin of an app has.
 const REMEDIES: &str = "lower the limits of the message rules, or delete streams that `switchboard messages streams` lists";
 
-/// Space on the disk of the data directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DiskSpace {
-    /// Free bytes, as measured within the last second.
-    pub free: u64,
-    /// Bytes that the log needs free.
-    pub reserve: u64,
-}
-
 /// Limits for one transaction.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Room {
     pub(super) size_max: u64,
+    /// Disk with the least room among all nodes.
     pub(super) disk: DiskSpace,
     /// [`FileState::bytes`] at a time before the disk was measured.
     pub(super) bytes_before: u64,
@@ -337,8 +330,8 @@ impl Room {
             .saturating_add(unmeasured);
         if self.disk.free < needed {
             return Err(StoreError::Full(format!(
-                "the disk of the message store has {} bytes free, and the store leaves twice the --disk-reserve to the \
-                 log; free some space there",
+                "the disk of a directory node has {} bytes free, and the message store leaves twice the --disk-reserve \
+                 to the log; free some space there",
                 self.disk.free
             )));
         }

@@ -14,9 +14,8 @@ use switchboard_wire::stored::StoreError;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::sleep;
 
-use super::engine::weight;
+use super::engine::{Answer, weight};
 use super::host::Host;
-use super::worker::Answer;
 
 /// Maximum weight of the requests of one link that have no answer yet. The node reads on when
 /// some are answered.
@@ -53,23 +52,15 @@ pub async fn serve(
                 () = host.stopping.cancelled() => break,
                 next = reader.next() => next?,
             };
-            let Some(StoreRequest {
-                id,
-                seen,
-                operation,
-            }) = next
-            else {
+            let Some(StoreRequest { id, operation, .. }) = next else {
                 return Ok(());
             };
 
             let permit = Arc::clone(&in_flight)
                 .acquire_many_owned(weight(&operation))
                 .await;
-            let answer = answer_before_stop(host, host.submit(seen, operation).await);
-            let response = async move {
-                let result = answer.await;
-                (StoreResponse { id, result }, permit)
-            };
+            let answer = answer_before_stop(host, host.submit(operation).await);
+            let response = async move { (StoreResponse::new(id, answer.await), permit) };
             // The receiver lives as long as this future.
             let _ = submitted.send(response).await;
         }
@@ -92,10 +83,7 @@ pub async fn serve(
             }
         }
 
-        let notice = StoreResponse {
-            id: STOP_NOTICE,
-            result: Err(StoreError::Paused(String::new())),
-        };
+        let notice = StoreResponse::new(STOP_NOTICE, Err(StoreError::NotServing(String::new())));
         drop(answers.send(framed::encode(&notice)).await);
         pending().await
     };
@@ -117,7 +105,7 @@ async fn answer_before_stop(host: &Host, answer: impl Future<Output = Answer>) -
         biased;
         answer = answer => answer,
         () = end => {
-            let why = "the message store has stopped before its disk answered";
+            let why = "the message store has stopped before a majority answered";
             Err(StoreError::Unknown(why.to_owned()))
         }
     }

@@ -15,6 +15,7 @@ use super::records::{
 };
 use super::room::{Demand, Room};
 use super::transaction::Records;
+use super::writes::Write;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
@@ -512,19 +513,24 @@ impl StreamWriter<'_> {
         }
 
         let mut removed = 0;
+        let mut latest = None;
         let mut first = self.first_message(head)?;
         while let Some(entry) = first
             && removed < count_max
             && head.exceeds(limits, self.now_ms)
         {
-            self.records
-                .remove(&message_key(head.number, entry.link.position.offset))?;
+            let key = latest.insert(message_key(head.number, entry.link.position.offset));
+            self.records.remove_here(key)?;
             head.count -= 1;
             head.bytes -= entry.body.len() as u64;
 
             first = self.first_message(head)?;
             head.oldest = first.as_ref().map(OldestMessage::of);
             removed += 1;
+        }
+
+        if let Some(key) = &latest {
+            self.records.note(Write::RemoveMessages { key });
         }
         Ok(removed)
     }

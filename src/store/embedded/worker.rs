@@ -1,387 +1,394 @@
-//! Work of the store's thread: opens the file, answers reads, and commits writes in groups.
+//! Work of the store's thread on any node: it keeps the file up to the log.
+//!
+//! The thread has only this task, so the task may block.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use metrics::{counter, gauge};
-use redb::{Database, Error};
+use redb::ReadableTable;
+use switchboard_deadline::Deadline;
 use switchboard_runtime::clock;
-use switchboard_runtime::net::LogThrottle;
-use switchboard_wire::store_link::{Checkpoint, StoreOperation, StoreOutcome};
-use switchboard_wire::stored::{StoreError, Usage};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
-use tokio::time::Instant;
+use switchboard_wire::store_link::{SingleCopyPage, StoreOperation};
+use switchboard_wire::stored::StoreError;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep};
 
-use super::copy::IncomingCopy;
-use super::error::{EngineError, FileError};
-use super::export;
-use super::file::{StoreFile, catch_panic};
-use super::folder::NAME;
-use super::room::Room;
-use super::settings::EngineSettings;
-use super::streams::{self, StreamWriter};
-use super::survey::survey;
-use super::usage::Refusals;
+use super::copy::{Draft, StoreCopy};
+use super::engine::{ENTRY_BYTES, Job, ROUND_BYTES, SharedState, Step, Task, append_bytes, weight};
+use super::error::FileError;
+use super::file::{NAME, StoreFile, created_ns};
+use super::log::Log;
+use super::records::is_of_stream;
+use super::round::Rounds;
+use super::single_copy::SingleCopy;
 
-/// Interval between two looks for expired records.
-pub(super) const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// Time for which a follower gathers entries. A commit costs as much as dozens of messages in it.
+const GATHER_FOR: Duration = Duration::from_millis(100);
 
-/// Records that one commit sweeps: a few milliseconds of work.
-const SWEEP_RECORDS: u64 = 1000;
+/// Size of the entries that a follower repeats in one commit.
+const FOLLOW_BYTES: usize = 2 << 20;
 
-/// Pause after a failure of the file, before the next attempt to open it.
-const REOPEN_PAUSE: Duration = Duration::from_secs(1);
+/// Longest wait for a thread that is closing the file.
+const UNLOCKED_WITHIN: Duration = Duration::from_secs(5);
 
-/// Outcome of a request, with a checkpoint that includes it.
-pub(super) type Answer = Result<(StoreOutcome, Checkpoint), StoreError>;
-
-/// Request in the queue.
-#[derive(Debug)]
-pub(super) struct Job {
-    pub(super) seen: Option<Checkpoint>,
-    pub(super) operation: StoreOperation,
-    pub(super) answer: oneshot::Sender<Answer>,
-    /// Share of the queue's bytes.
-    pub(super) _weight: OwnedSemaphorePermit,
+/// Owner of the file.
+struct Worker {
+    shared: Arc<SharedState>,
+    file: StoreFile,
+    log: Arc<dyn Log>,
+    rounds: Rounds,
+    /// Id of the cluster, once the log knows it.
+    cluster_id: Option<u64>,
+    single_copy: SingleCopyState,
+    /// Syncs that wait for the end of a rewrite; `None` without one.
+    rewrite: Option<Vec<oneshot::Sender<()>>>,
 }
 
-impl Job {
-    fn finish(self, answer: Answer) {
-        // The caller may have stopped waiting.
-        let _ = self.answer.send(answer);
-    }
+/// Knowledge about a file of format 1 in the folder.
+enum SingleCopyState {
+    Closed,
+    Open(SingleCopy),
+    Removed,
 }
 
-fn fail_all(jobs: Vec<Job>, error: &StoreError) {
-    for job in jobs {
-        job.finish(Err(error.clone()));
-    }
-}
+/// Works until the queue ends, or the file fails. `first` was taken from the queue.
+pub(super) async fn run(
+    shared: Arc<SharedState>,
+    log: Arc<dyn Log>,
+    mut queue: mpsc::Receiver<Task>,
+    mut first: Option<Task>,
+) -> Result<(), FileError> {
+    let mut worker = Worker::open(shared, log).await?;
+    loop {
+        *worker.shared.busy_since.lock() = Some(Instant::now());
+        let (jobs, steps) = take_tasks(first.take(), &mut queue);
+        worker.work(jobs, steps).await?;
+        *worker.shared.busy_since.lock() = None;
 
-/// Progress of a move or a compaction on the store's thread.
-#[derive(Default)]
-pub(super) struct MoveState {
-    /// Whether the thread may open the file and answer requests.
-    pub(super) serves: bool,
-    pub(super) incoming: Option<IncomingCopy>,
-    /// Complete copy, which needs no check while it stays open.
-    pub(super) arrived: Option<Database>,
-}
-
-/// Latest failure of the file.
-pub(super) struct FileFailure {
-    at: Instant,
-    cause: Arc<FileError>,
-}
-
-impl FileFailure {
-    pub(super) fn error(&self) -> EngineError {
-        EngineError::File(Arc::clone(&self.cause))
-    }
-}
-
-/// Size of the records at the last two ticks, in bytes.
-struct SizeSamples {
-    earlier: u64,
-    later: u64,
-    /// Time of the later sample.
-    at: Instant,
-}
-
-impl SizeSamples {
-    fn new(bytes: u64) -> Self {
-        Self {
-            earlier: bytes,
-            later: bytes,
-            at: Instant::now(),
+        if worker.rounds.has_work() {
+            tokio::task::yield_now().await;
+            continue;
         }
-    }
-}
-
-/// Owner of the file. All its methods block.
-pub(super) struct FileWorker {
-    pub(super) file: Option<StoreFile>,
-    pub(super) move_state: MoveState,
-    pub(super) settings: Arc<EngineSettings>,
-    pub(super) failure: Option<FileFailure>,
-    failures: LogThrottle,
-    next_sweep: Instant,
-    sizes: SizeSamples,
-    refusals: Refusals,
-}
-
-impl FileWorker {
-    pub(super) fn new(settings: Arc<EngineSettings>) -> Self {
-        Self {
-            settings,
-            move_state: MoveState::default(),
-            file: None,
-            failure: None,
-            failures: LogThrottle::default(),
-            next_sweep: Instant::now(),
-            sizes: SizeSamples::new(0),
-            refusals: Refusals::default(),
-        }
-    }
-
-    /// Time at which a round is needed even without jobs.
-    pub(super) fn next_sweep(&self) -> Instant {
-        self.next_sweep
-    }
-
-    /// Answers all jobs, with at most one commit, and sweeps if that is due.
-    pub(super) fn round(&mut self, mut jobs: Vec<Job>) {
-        let sweeps = self.next_sweep <= Instant::now();
-        if sweeps {
-            self.next_sweep = Instant::now() + SWEEP_EVERY;
-        }
-
-        if !self.move_state.serves {
-            let pause = StoreError::Paused(String::from(
-                "the message store finishes a move or a compaction",
-            ));
-            return fail_all(jobs, &pause);
-        }
-        let mut file = match self.file.take().map_or_else(|| self.open(), Ok) {
-            Ok(file) => file,
-            Err(error) => return fail_all(jobs, &error.into()),
+        let gathered = async {
+            worker.shared.applied.notified().await;
+            sleep(GATHER_FOR).await;
         };
+        tokio::select! {
+            biased;
+            task = queue.recv() => match task {
+                Some(task) => first = Some(task),
+                None => return Ok(()),
+            },
+            () = gathered => {}
+        }
+    }
+}
 
-        jobs.retain(|job| !job.answer.is_closed());
-        file.ledger.follow((self.settings.rules)());
-        let room = self.room(file.state.bytes);
+/// Takes the tasks of one round. Requests that arrive during a round share the next.
+fn take_tasks(mut first: Option<Task>, queue: &mut mpsc::Receiver<Task>) -> (Vec<Job>, Vec<Step>) {
+    let mut jobs = Vec::new();
+    let mut steps = Vec::new();
+    let mut round_bytes = 0;
+    let mut entry_bytes = 0;
 
-        match catch_panic(|| serve(&mut file, &mut jobs, room, sweeps, &mut self.refusals)) {
-            Ok(is_sweep_unfinished) => {
-                if is_sweep_unfinished {
-                    self.next_sweep = Instant::now();
-                }
-                if sweeps || file.new_eras > 0 {
-                    self.export_metrics(&mut file);
-                    file.first_appends.expire();
-                }
-                self.file = Some(file);
+    while round_bytes < ROUND_BYTES && entry_bytes < ENTRY_BYTES {
+        match first.take().or_else(|| queue.try_recv().ok()) {
+            None => break,
+            Some(Task::Step(step)) => steps.push(step),
+            Some(Task::Request(job)) => {
+                round_bytes += weight(&job.operation) as usize;
+                entry_bytes += match &job.operation {
+                    StoreOperation::Append(appends) => appends.iter().map(append_bytes).sum(),
+                    StoreOperation::Import(_) | StoreOperation::Pad { .. } => ENTRY_BYTES,
+                    _ => 0,
+                };
+                jobs.push(job);
             }
-            Err(error) => {
-                let error = self.note_failure(error.into());
-                // A commit that has failed may still have reached the disk.
-                fail_all(jobs, &StoreError::Unknown(error.to_string()));
-                // Closing a damaged file may panic again.
-                let _ = catch_unwind(AssertUnwindSafe(|| drop(file)));
-            }
         }
     }
+    (jobs, steps)
+}
 
-    /// Does a part of all removals that are due, and returns whether more are.
-    pub(super) fn sweep_now(&mut self) -> bool {
-        self.next_sweep = Instant::now();
-        self.round(Vec::new());
-        self.next_sweep <= Instant::now()
-    }
-
-    /// Whether the removals that the rules at this time call for are not planned yet.
-    pub(super) fn awaits_rules(&mut self, time: Instant) -> bool {
-        self.round(Vec::new());
-        self.file
-            .as_ref()
-            .is_some_and(|file| file.ledger.review.is_behind(time))
-    }
-
-    /// Closes the file of a store that has left this node.
-    pub(super) fn close(&mut self) {
-        self.move_state.serves = false;
-        if self.file.take().is_some() {
-            gauge!("switchboard_store_size_bytes", "process" => Arc::clone(&self.settings.process))
-                .set(0);
-        }
-    }
-
-    fn open(&mut self) -> Result<StoreFile, EngineError> {
-        if let Some(failure) = &self.failure
-            && failure.at.elapsed() < REOPEN_PAUSE
-        {
-            return Err(failure.error());
-        }
-
+impl Worker {
+    async fn open(shared: Arc<SharedState>, log: Arc<dyn Log>) -> Result<Self, FileError> {
+        let dir = &shared.settings.dir;
         let began = Instant::now();
-        let opened = match self.move_state.arrived.take() {
-            Some(database) => catch_panic(|| StoreFile::of(database, &self.settings.dir)),
-            None => StoreFile::open(&self.settings.dir),
+        let unlocked_by = Deadline::after(UNLOCKED_WITHIN);
+        let file = loop {
+            match StoreFile::open(dir) {
+                Err(FileError::Database(redb::Error::DatabaseAlreadyOpen))
+                    if !unlocked_by.has_passed() =>
+                {
+                    sleep(GATHER_FOR).await;
+                }
+                opened => break opened?,
+            }
         };
-        let file = opened.map_err(|error| self.note_failure(error))?;
-
-        let dir = self.settings.dir.display();
-        let bytes = file.state.bytes;
         tracing::info!(
-            %dir,
-            bytes,
+            dir = %dir.display(),
+            bytes = file.state.bytes,
             took_ms = clock::millis(began.elapsed()),
             "the message store is open"
         );
-        self.sizes = SizeSamples::new(bytes);
-        Ok(file)
-    }
 
-    fn note_failure(&mut self, error: FileError) -> EngineError {
-        if self.failures.is_due() {
-            let file = self.settings.dir.join(NAME);
-            tracing::error!(
-                %error,
-                file = %file.display(),
-                "the message store can't use its file, and keeps trying"
-            );
-        }
-
-        let failure = FileFailure {
-            at: Instant::now(),
-            cause: Arc::new(error),
+        let mut worker = Self {
+            rounds: Rounds::new(Arc::clone(&shared), Arc::clone(&log), file.state.bytes),
+            shared,
+            log,
+            file,
+            cluster_id: None,
+            single_copy: SingleCopyState::Closed,
+            rewrite: None,
         };
-        self.failure.insert(failure).error()
+        worker.count_eras(0);
+        worker.check_for_copy()?;
+        Ok(worker)
     }
 
-    fn room(&mut self, bytes: u64) -> Room {
-        let sizes = &mut self.sizes;
-        if sizes.at.elapsed() >= SWEEP_EVERY {
-            sizes.earlier = sizes.later;
-            sizes.later = bytes;
-            sizes.at = Instant::now();
+    /// Begins an era if the file is a copy, and no other node could bring it up to date.
+    fn check_for_copy(&mut self) -> Result<(), FileError> {
+        let created_ns = created_ns(&self.shared.settings.dir.join(NAME))?;
+        let known_ns = std::mem::replace(&mut self.file.state.created_ns, created_ns);
+        if known_ns == created_ns {
+            return Ok(());
         }
 
-        Room {
-            size_max: self.settings.size_max,
-            disk: (self.settings.disk)(),
-            bytes_before: sizes.earlier.min(sizes.later),
+        if known_ns.is_some() && self.log.membership().others.is_empty() {
+            self.begin_era("the file is a copy");
         }
+        Ok(self.file.sync()?)
     }
 
-    fn export_metrics(&self, file: &mut StoreFile) {
-        let process = || Arc::clone(&self.settings.process);
-        gauge!("switchboard_store_size_bytes", "process" => process()).set(file.state.bytes as f64);
+    fn begin_era(&mut self, reason: &str) {
+        tracing::warn!(
+            reason,
+            "the message store may have lost messages; clients see a gap in each stream"
+        );
+        self.file.state.era += 1;
+        self.count_eras(1);
+    }
+
+    fn count_eras(&self, eras: u64) {
+        let process = Arc::clone(&self.shared.settings.process);
+        counter!("switchboard_store_eras_total", "process" => process).increment(eras);
+    }
+
+    async fn work(&mut self, jobs: Vec<Job>, steps: Vec<Step>) -> Result<(), FileError> {
+        self.catch_up().await?;
+        let sweeps = steps.iter().any(|step| matches!(step, Step::Sweep));
+        self.rounds.serve(&mut self.file, jobs, sweeps).await?;
+
+        for step in steps {
+            self.catch_up().await?;
+            self.take_step(step).await?;
+        }
+        self.show_size();
+        Ok(())
+    }
+
+    fn show_size(&self) {
+        let bytes = self.file.state.bytes;
+        let former = self.shared.bytes.swap(bytes, Ordering::Relaxed);
+        if former == bytes && bytes > 0 {
+            return;
+        }
+
+        let settings = &self.shared.settings;
+        let process = || Arc::clone(&settings.process);
+        gauge!("switchboard_store_size_bytes", "process" => process()).set(bytes as f64);
         gauge!("switchboard_store_size_max_bytes", "process" => process())
-            .set(self.settings.size_max as f64);
-        counter!("switchboard_store_eras_total", "process" => process())
-            .increment(std::mem::take(&mut file.new_eras));
-        file.ledger.evictions.export_metrics(&self.settings.process);
-    }
-}
-
-/// Answers the jobs, and returns whether the sweep has more to do. After an error, `jobs` holds
-/// those without an answer.
-fn serve(
-    file: &mut StoreFile,
-    jobs: &mut Vec<Job>,
-    room: Room,
-    sweeps: bool,
-    refusals: &mut Refusals,
-) -> Result<bool, Error> {
-    let now_ms = clock::wall_ms();
-    let mut has_changed = false;
-    for seen in jobs.iter().filter_map(|job| job.seen) {
-        has_changed |= file.compare(seen);
+            .set(settings.size_max as f64);
     }
 
-    // A caller forgets its checkpoint with the answer, so its consequences are synced first.
-    if !has_changed {
-        answer_reads(file, jobs, now_ms, || {
-            refusals.usage(&file.state, &file.ledger, &room)
-        })?;
-    }
-
-    let mut sweeps = sweeps && streams::is_sweep_due(&file.snapshot()?, &file.ledger, now_ms)?;
-    if jobs.is_empty() && !sweeps {
-        return Ok(false);
-    }
-
-    let mut outcomes = Vec::with_capacity(jobs.len());
-    file.write(|records| {
-        let mut writer = StreamWriter {
-            records,
-            room,
-            now_ms,
+    /// Repeats the writes of all entries that are applied by now.
+    async fn catch_up(&mut self) -> Result<(), FileError> {
+        // A leader has applied all entries, so this order never finds its file ahead by mistake.
+        let leads = self.log.leads();
+        let (progress, floor) = {
+            let backlog = self.shared.backlog.lock();
+            (backlog.progress, backlog.floor)
         };
-        // The sweep comes first, so the jobs can use the room that it frees.
-        if sweeps {
-            sweeps = writer.sweep(SWEEP_RECORDS)?;
+
+        let revision = self.file.state.revision;
+        let is_ahead =
+            leads && revision > progress.revision && self.log.membership().others.is_empty();
+        if revision < floor || is_ahead || self.is_foreign() {
+            return self.give_up_entries(leads, progress.revision);
         }
-        for job in jobs.iter() {
-            outcomes.push(apply(&mut writer, &job.operation, refusals)?);
+        while self.file.state.revision < progress.revision {
+            self.follow().await?;
+        }
+
+        if progress.is_replicated && !matches!(self.single_copy, SingleCopyState::Removed) {
+            self.single_copy = SingleCopyState::Removed;
+            SingleCopy::remove(&self.shared.settings.dir)?;
         }
         Ok(())
-    })?;
-
-    for (job, outcome) in jobs.drain(..).zip(outcomes) {
-        refusals.note(&job.operation, &outcome);
-        file.first_appends.note(&job.operation, &outcome);
-        job.finish(Ok((outcome, file.checkpoint())));
     }
-    Ok(sweeps)
-}
 
-/// Answers and removes the jobs that need no write.
-fn answer_reads(
-    file: &StoreFile,
-    jobs: &mut Vec<Job>,
-    now_ms: u64,
-    mut usage: impl FnMut() -> Usage,
-) -> Result<(), Error> {
-    let table = file.snapshot()?;
-    let outcome = |job: &Job| match &job.operation {
-        StoreOperation::Check => Ok(Some(StoreOutcome::Checked)),
-        StoreOperation::Usage => Ok(Some(StoreOutcome::Usage(usage()))),
-        StoreOperation::Read(read) => Ok(streams::read_only(&table, read, file.state.era, now_ms)?
-            .map(|page| StoreOutcome::Read(Ok(page)))),
-        StoreOperation::Export(wanted) => {
-            Ok(Some(StoreOutcome::Exported(export::page(&table, wanted)?)))
+    /// Whether the file has the writes of another cluster. A new file takes the id of this one.
+    fn is_foreign(&mut self) -> bool {
+        let state = &mut self.file.state;
+        if self.cluster_id.is_none() {
+            self.cluster_id = self.log.membership().cluster_id;
         }
-        StoreOperation::Survey(query) => Ok(Some(StoreOutcome::Surveyed(survey(&table, query)?))),
-        _ => Ok(None),
-    };
-    // All reads precede the first answer, so that an error leaves every job in `jobs`.
-    let outcomes = jobs
-        .iter()
-        .map(outcome)
-        .collect::<Result<Vec<_>, Error>>()?;
+        let Some(cluster_id) = self.cluster_id else {
+            return false;
+        };
 
-    for (job, outcome) in std::mem::take(jobs).into_iter().zip(outcomes) {
-        match outcome {
-            Some(outcome) => job.finish(Ok((outcome, file.checkpoint()))),
-            None => jobs.push(job),
+        if state.revision == 0 {
+            state.cluster_id = cluster_id;
+        }
+        state.cluster_id != cluster_id
+    }
+
+    /// Deals with a file that the log does not continue. Beside other nodes it would serve wrong
+    /// messages. A single node goes on with what it has, as soon as no entry can follow.
+    fn give_up_entries(&mut self, leads: bool, revision: u64) -> Result<(), FileError> {
+        let membership = self.log.membership();
+        if !membership.others.is_empty() {
+            return Err(FileError::Behind);
+        }
+        if !leads {
+            return Ok(());
+        }
+
+        self.begin_era("the file does not fit the log");
+        self.file.state.revision = revision;
+        self.file.state.cluster_id = membership.cluster_id.unwrap_or_default();
+        self.file.sync()?;
+        self.shared.wants_purge.notify_one();
+        Ok(())
+    }
+
+    /// Repeats the next entries in one commit.
+    async fn follow(&mut self) -> Result<(), FileError> {
+        let mut revision = self.file.state.revision;
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        while bytes < FOLLOW_BYTES {
+            let Some(next) = self.shared.backlog.lock().after(revision) else {
+                break;
+            };
+            let writes = self.log.read(next).await.map_err(FileError::Log)?;
+            revision = next;
+            bytes += writes.len();
+            entries.push(writes);
+        }
+        if entries.is_empty() {
+            return Err(FileError::Behind);
+        }
+
+        self.file.state.revision = revision;
+        self.file.ledger.forget_plans();
+        self.file.write(bytes, |mut records| {
+            entries.iter().try_for_each(|writes| records.repeat(writes))
+        })?;
+        Ok(())
+    }
+
+    /// Takes a step. Its caller may have stopped waiting.
+    async fn take_step(&mut self, step: Step) -> Result<(), FileError> {
+        match step {
+            Step::Sweep => {}
+            Step::Disk(to) => {
+                let _ = to.send(self.log.disk());
+            }
+            Step::Sync(done) => match &mut self.rewrite {
+                Some(waiting) => waiting.push(done),
+                None => self.sync(vec![done])?,
+            },
+            Step::Export(to) => drop(to.send(StoreCopy::of(&self.file)?)),
+            Step::Install(draft, done) => self.install(*draft, done)?,
+            Step::BeginRewrite(to) => {
+                self.rewrite.get_or_insert_default();
+                drop(to.send(StoreCopy::of(&self.file)?));
+            }
+            Step::EndRewrite(draft, done) => {
+                let _ = done.send(self.end_rewrite(draft).await?);
+            }
+            Step::ReadSingleCopy(after, to) => drop(to.send(self.read_single_copy(&after))),
+            Step::LastKey(to) => drop(to.send(self.last_key()?)),
+            Step::Replicate(page, done) => {
+                drop(done.send(self.rounds.replicate(&mut self.file, &page).await?));
+            }
+        }
+        Ok(())
+    }
+
+    fn sync(&mut self, waiting: Vec<oneshot::Sender<()>>) -> Result<(), FileError> {
+        if !self.file.is_synced() {
+            self.file.sync()?;
+        }
+        self.shared.backlog.lock().release(self.file.state.revision);
+
+        for done in waiting {
+            let _ = done.send(());
+        }
+        Ok(())
+    }
+
+    /// Takes the copy of another node, after which the log loses its entries. So a rewrite could no
+    /// longer catch up.
+    fn install(&mut self, draft: Draft, done: oneshot::Sender<()>) -> Result<(), FileError> {
+        if draft.file.state.revision > self.file.state.revision {
+            self.file = draft.install()?;
+        }
+
+        let mut waiting = self.rewrite.take().unwrap_or_default();
+        waiting.push(done);
+        self.sync(waiting)
+    }
+
+    async fn end_rewrite(&mut self, draft: Option<Box<Draft>>) -> Result<bool, FileError> {
+        let Some(waiting) = self.rewrite.take() else {
+            return Ok(false);
+        };
+
+        let is_rewritten = draft.is_some();
+        if let Some(draft) = draft {
+            self.file = draft.install()?;
+            self.catch_up().await?;
+        }
+        self.sync(waiting)?;
+        Ok(is_rewritten)
+    }
+
+    fn last_key(&self) -> Result<Bytes, redb::Error> {
+        for found in self.file.snapshot()?.iter()?.rev() {
+            let (key, _) = found?;
+            if is_of_stream(key.value()) {
+                return Ok(Bytes::copy_from_slice(key.value()));
+            }
+        }
+        Ok(Bytes::new())
+    }
+
+    fn read_single_copy(&mut self, after: &[u8]) -> Result<SingleCopyPage, StoreError> {
+        let dir = &self.shared.settings.dir;
+        let unreadable = |error: FileError| {
+            StoreError::Unavailable(format!(
+                "its former message store in {} can't be read: {error}",
+                dir.display()
+            ))
+        };
+
+        if matches!(self.single_copy, SingleCopyState::Closed) {
+            let found = SingleCopy::find(dir);
+            if let Some(path) = found.map_err(|error| unreadable(error.into()))? {
+                self.single_copy =
+                    SingleCopyState::Open(SingleCopy::open(&path).map_err(unreadable)?);
+            }
+        }
+
+        match &self.single_copy {
+            SingleCopyState::Open(file) => {
+                file.page(after).map_err(|error| unreadable(error.into()))
+            }
+            SingleCopyState::Closed | SingleCopyState::Removed => Ok(SingleCopyPage::END),
         }
     }
-    Ok(())
-}
-
-fn apply(
-    writer: &mut StreamWriter<'_>,
-    operation: &StoreOperation,
-    refusals: &mut Refusals,
-) -> Result<StoreOutcome, Error> {
-    Ok(match operation {
-        StoreOperation::Reserved1(none) => match *none {},
-        StoreOperation::Check => StoreOutcome::Checked,
-        StoreOperation::Usage => StoreOutcome::Usage(refusals.usage(
-            writer.records.state,
-            writer.records.ledger,
-            &writer.room,
-        )),
-        StoreOperation::Append(appends) => StoreOutcome::Appended(
-            appends
-                .iter()
-                .map(|append| writer.append(append))
-                .collect::<Result<_, _>>()?,
-        ),
-        StoreOperation::Read(read) => StoreOutcome::Read(writer.read(read)?),
-        StoreOperation::Delete(stream) => StoreOutcome::Deleted(writer.delete(stream)?),
-        StoreOperation::Survey(query) => {
-            StoreOutcome::Surveyed(survey(&writer.records.table, query)?)
-        }
-        StoreOperation::Export(wanted) => {
-            StoreOutcome::Exported(export::page(&writer.records.table, wanted)?)
-        }
-        StoreOperation::Import(imports) => StoreOutcome::Imported(writer.import(imports)?),
-        StoreOperation::Copy(_) | StoreOperation::FirstAppend { .. } => {
-            unreachable!("the host answers these")
-        }
-    })
 }

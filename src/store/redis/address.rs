@@ -11,9 +11,16 @@ use switchboard_redis::{Address, Dialer, Location};
 const CERTIFICATE: &str = "ssl_certfile=";
 const KEY: &str = "ssl_keyfile=";
 
+/// Parameter with which the operator accepts a server that can lose messages.
+const ACCEPT_LOSS: &str = "accept_loss=";
+
 /// URL of a single server, of Sentinels or of a Cluster. It is shown without secrets.
 #[derive(Debug, Clone)]
-pub struct RedisAddress(pub(super) Dialer);
+pub struct RedisAddress {
+    pub(super) dialer: Dialer,
+    /// Whether a server takes messages also if it evicts keys or has no append-only file.
+    pub(super) accepts_loss: bool,
+}
 
 impl FromStr for RedisAddress {
     type Err = String;
@@ -28,7 +35,10 @@ impl FromStr for RedisAddress {
         };
 
         let is_other = |pair: &&str| {
-            !pair.is_empty() && !pair.starts_with(CERTIFICATE) && !pair.starts_with(KEY)
+            !pair.is_empty()
+                && ![CERTIFICATE, KEY, ACCEPT_LOSS]
+                    .iter()
+                    .any(|name| pair.starts_with(name))
         };
         let others = query
             .split('&')
@@ -44,29 +54,44 @@ impl FromStr for RedisAddress {
         // An ignored parameter might have asked for encryption, or for another database.
         if matches!(address.location, Location::Tcp(_)) && !others.is_empty() {
             return Err(format!(
-                "{}: its only parameters are ssl_certfile and ssl_keyfile; the database is the path, rediss:// \
-                 encrypts, and --ca-file names a private authority",
+                "{}: its only parameters are accept_loss, ssl_certfile and ssl_keyfile; the database is the \
+                 path, rediss:// encrypts, and --ca-file names a private authority",
                 address.shown
             ));
         }
 
-        match (file(CERTIFICATE), file(KEY)) {
-            (None, None) => Ok(Self(Dialer::new(address))),
+        let accepts_loss = match query
+            .split('&')
+            .find_map(|pair| pair.strip_prefix(ACCEPT_LOSS))
+        {
+            None => false,
+            Some(value) => value
+                .to_ascii_lowercase()
+                .parse()
+                .map_err(|_| format!("{}: accept_loss is true or false", address.shown))?,
+        };
+        let dialer = match (file(CERTIFICATE), file(KEY)) {
+            (None, None) => Dialer::new(address),
             (Some(certificate), Some(key)) => Dialer::new(address)
                 .with_certificate(certificate, key)
-                .map(Self)
-                .map_err(|error| error.to_string()),
-            _ => Err(format!(
-                "{}: ssl_certfile and ssl_keyfile go together",
-                address.shown
-            )),
-        }
+                .map_err(|error| error.to_string())?,
+            _ => {
+                return Err(format!(
+                    "{}: ssl_certfile and ssl_keyfile go together",
+                    address.shown
+                ));
+            }
+        };
+        Ok(Self {
+            dialer,
+            accepts_loss,
+        })
     }
 }
 
 impl fmt::Display for RedisAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.0, f)
+        fmt::Display::fmt(&self.dialer, f)
     }
 }
 
@@ -80,6 +105,7 @@ mod tests {
             ("redis://:hush@host?tls_enabled=true", "rediss://"),
             ("redis://host?password=hush", "only parameters"),
             ("redis://:hush?hush@host", "%3F"),
+            ("redis://:hush@host?accept_loss=", "true or false"),
             ("rediss://:hush@host?ssl_certfile=a", "go together"),
             (
                 "redis://:hush@host?ssl_certfile=a&ssl_keyfile=b",

@@ -91,6 +91,9 @@ impl Client {
                 .session(deadline)
                 .await
                 .map_err(|why| self.down(why))?;
+            if call.needs_safety {
+                session.check_safety(&route.master.shown)?;
+            }
             let error = match deadline
                 .limit(session.send(call, route.is_asking, route.lacks_script))
                 .await

@@ -89,6 +89,18 @@ impl ServerInfo {
             .filter(|policy| *policy != "noeviction")
     }
 
+    /// Setting with which the server loses acknowledged messages, and its remedy.
+    pub(super) fn unsafe_setting(&self) -> Option<&'static str> {
+        let evicts = self.eviction_policy().is_some() && self.number("maxmemory") != Some(0);
+        if self.field("aof_enabled") != Some("1") {
+            Some("it forgets messages in a crash; set `appendonly yes`")
+        } else if evicts {
+            Some("it evicts messages; set `maxmemory-policy noeviction`")
+        } else {
+            None
+        }
+    }
+
     /// A server that hides its policy may evict.
     pub(super) fn eviction(&self) -> Eviction {
         match (self.number("evicted_keys"), self.field("maxmemory_policy")) {

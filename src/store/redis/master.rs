@@ -128,8 +128,6 @@ struct Connector<'a> {
     sentinels: Option<SentinelClient<'a>>,
     /// Knowledge from the former session, for the server of the next one.
     observation: Observation,
-    /// Policy of eviction that the log has warned of.
-    eviction: Option<String>,
 }
 
 async fn keep_connected(
@@ -147,7 +145,6 @@ async fn keep_connected(
         host,
         sentinels,
         observation: Observation::none(),
-        eviction: None,
     };
 
     loop {
@@ -191,7 +188,6 @@ impl Connector<'_> {
         let (connection, info) = self.open().await?;
         let is_cluster = matches!(self.dialer.address().location, Location::Cluster(_));
         let session = Session::begin(connection, &info, is_cluster, &self.observation).await?;
-        self.warn_of_eviction(&info);
         Ok(Arc::new(session))
     }
 
@@ -203,18 +199,6 @@ impl Connector<'_> {
         let connection = Connection::over(transport, &self.dialer.address().settings, None).await?;
         let info = ServerInfo::of(&connection).await?;
         Ok((connection, info))
-    }
-
-    fn warn_of_eviction(&mut self, info: &ServerInfo) {
-        let policy = info.eviction_policy();
-        if policy.is_some() && policy != self.eviction.as_deref() {
-            tracing::warn!(
-                server = %self.dialer, policy,
-                "the server of the message store may evict keys, which loses stored messages and shows as gaps; \
-                 set maxmemory-policy to noeviction"
-            );
-        }
-        self.eviction = policy.map(str::to_owned);
     }
 
     /// Waits until a session is of no more use. Returns the cause if the master counts as down.
@@ -264,10 +248,10 @@ impl Connector<'_> {
                 continue;
             };
 
-            match info.run_id(false) {
-                Ok(other) if other != run_id => return other,
-                Ok(_) => self.warn_of_eviction(&info),
-                Err(_) => {}
+            if let Ok(other) = info.run_id(false)
+                && other != run_id
+            {
+                return other;
             }
 
             interval = PROBE_INTERVAL_PER_CLIENT

@@ -94,7 +94,8 @@ impl RedisStore {
     }
 
     fn client(&self) -> &Client {
-        self.client.get_or_init(|| Client::start(&self.address.0))
+        self.client
+            .get_or_init(|| Client::start(&self.address.dialer))
     }
 
     async fn run(
@@ -105,6 +106,7 @@ impl RedisStore {
     ) -> Result<Value, StoreError> {
         let client = self.client();
         let call = Call {
+            needs_safety: !self.address.accepts_loss && matches!(operation, Operation::Append(_)),
             is_shared: self.is_shared(),
             ..Call::new(stream, operation)
         };
@@ -204,7 +206,16 @@ impl MessageStore for RedisStore {
     fn usage(&self) -> BoxFuture<'_, Result<Option<Usage>, StoreError>> {
         let deadline = Deadline::after(CALL_TIMEOUT);
         Box::pin(async move {
-            usage::of(self.client(), &self.refusals, &(self.rules)(), deadline).await
+            let client = self.client();
+            if !self.address.accepts_loss {
+                for master in client.masters(deadline).await? {
+                    master
+                        .session(deadline)
+                        .await?
+                        .check_safety(&master.shown)?;
+                }
+            }
+            usage::of(client, &self.refusals, &(self.rules)(), deadline).await
         })
     }
 }

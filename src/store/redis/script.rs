@@ -102,6 +102,8 @@ pub(super) struct Call<'a> {
     pub(super) stream: &'a Stream,
     /// Whether several apps share the store.
     pub(super) is_shared: bool,
+    /// Whether a server that can lose messages has to refuse the call.
+    pub(super) needs_safety: bool,
 }
 
 /// Facts about the server that a command goes to.
@@ -147,6 +149,7 @@ impl<'a> Call<'a> {
             operation,
             stream,
             is_shared: false,
+            needs_safety: false,
         }
     }
 

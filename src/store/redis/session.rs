@@ -9,10 +9,12 @@ use redis::{Cmd, FromRedisValue, RedisResult, Value, cmd, pipe};
 use switchboard_deadline::Deadline;
 use switchboard_redis::Connection;
 use switchboard_runtime::lock::Lock;
+use switchboard_wire::stored::StoreError;
 use switchboard_wire::survey::app_part;
 
 use super::errors::{
-    ConnectError, DEPOSED, REPLACED, UNCONFIRMED, coded, explained, is_failover, lacks_script,
+    ConnectError, DEPOSED, REPLACED, UNCONFIRMED, about, coded, explained, is_failover,
+    lacks_script,
 };
 use super::info::{Eviction, ID_BYTES, ServerInfo};
 use super::script::{self, Call, Operation, SessionCall, Target};
@@ -43,6 +45,17 @@ struct ServerStatus {
     /// Configuration epoch of a node of a Cluster.
     epoch: Option<u32>,
     eviction: Eviction,
+    unsafe_setting: Option<&'static str>,
+}
+
+impl ServerStatus {
+    fn of(info: &ServerInfo, epoch: Option<u32>) -> Self {
+        Self {
+            epoch,
+            eviction: info.eviction(),
+            unsafe_setting: info.unsafe_setting(),
+        }
+    }
 }
 
 /// Connection that a server has accepted for calls.
@@ -66,10 +79,7 @@ impl Session {
         // This refuses a server of the wrong kind, and one that is still loading.
         info.run_id(is_cluster)?;
 
-        let status = Lock::new(ServerStatus {
-            epoch: is_cluster.then_some(0),
-            eviction: info.eviction(),
-        });
+        let status = Lock::new(ServerStatus::of(info, is_cluster.then_some(0)));
         let session = Self {
             connection,
             server: info.server(),
@@ -96,7 +106,9 @@ impl Session {
     }
 
     fn target<'a>(&'a self, sighting: &'a [u8], lacks_script: bool) -> Target<'a> {
-        let ServerStatus { epoch, eviction } = *self.status.lock();
+        let ServerStatus {
+            epoch, eviction, ..
+        } = *self.status.lock();
         Target {
             server: &self.server,
             sighting,
@@ -140,6 +152,15 @@ impl Session {
             script::with_growth(self.witness.observe(answer)?).unwrap_or((Value::Nil, 0));
         reservation.settle(growth, info.memory());
         Ok(result)
+    }
+
+    /// Refuses messages for a server that would lose them.
+    pub(super) fn check_safety(&self, shown: &str) -> Result<(), StoreError> {
+        let Some(setting) = self.status.lock().unsafe_setting else {
+            return Ok(());
+        };
+        let why = format!("{setting}, or add accept_loss=true to the query of --message-store");
+        Err(StoreError::Unavailable(about(shown, &why)))
     }
 
     pub(super) fn may_evict(&self) -> bool {
@@ -215,7 +236,7 @@ impl Session {
         let send = async |lacks_script| {
             let command = call.command(self.target(sighting, lacks_script));
             let (answer, info) = self.exchange(command, false, USUAL_SECTIONS).await?;
-            self.status.lock().eviction = info.eviction();
+            *self.status.lock() = ServerStatus::of(&info, None);
             self.shares.note_memory(info.memory());
             self.witness
                 .observe(self.confirm(answer, &info, false))
@@ -249,10 +270,7 @@ impl Session {
         let epoch = ServerInfo(String::from_redis_value(answer?)?)
             .number("cluster_my_epoch")
             .unwrap_or(0);
-        *self.status.lock() = ServerStatus {
-            epoch: Some(epoch as u32),
-            eviction: info.eviction(),
-        };
+        *self.status.lock() = ServerStatus::of(&info, Some(epoch as u32));
         self.shares.note_memory(info.memory());
         Ok(())
     }

@@ -168,7 +168,7 @@ impl<S: RuleSource> Sweeper<S> {
         process: Arc<str>,
     ) -> Self {
         Self {
-            client: Client::start(&address.0),
+            client: Client::start(&address.dialer),
             cluster,
             source,
             process,

@@ -12,7 +12,7 @@ import { mark } from './marks.js';
 const REFRESH_MS = 2000;
 
 /** @type {Record<import('./bodies.js').StoreState, import('./health.js').Level>} */
-const LEVELS = { ready: 'good', paused: 'warn', full: 'bad', unavailable: 'bad', unknown: 'warn' };
+const LEVELS = { ready: 'good', full: 'bad', unavailable: 'bad', unknown: 'warn' };
 
 /**
  * Reports the store, or the reason why it can't be read, until the page is left. A key of an app
@@ -48,8 +48,8 @@ export function storeFacts(store) {
     return 'The first rule chooses the message store.';
   }
 
-  const { state = 'unknown', node, in_use: isInUse } = store;
-  const place = node === null ? 'The message store is Redis.' : `The message store is on directory node ${node}.`;
+  const { state = 'unknown', engine, in_use: isInUse } = store;
+  const place = `The message store is ${engine === 'redis' ? 'Redis' : 'on every directory node'}.`;
   const used = room(store);
   const end = `${used && `, with ${used}`}.${isInUse === false ? ' No rule needs it.' : ''}`;
   return [place, ' State: ', mark(LEVELS[state], state), end];

@@ -170,20 +170,6 @@ pub struct MemberAnswer {
     pub message: Option<String>,
 }
 
-/// Answer to `DELETE /v1/cluster/members/{id}`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct MemberRemoved {
-    /// Removed node.
-    #[serde(flatten)]
-    pub member: MemberAnswer,
-    /// Present if the node had the embedded message store: whether its messages have moved to
-    /// another node. If not, keep its data directory. A repeated removal has `false` if the node
-    /// may have had a store that was lost.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub messages_kept: Option<bool>,
-}
-
 /// Answer to `POST /v1/cluster/transfer-leader`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -2,9 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Header with which a move or a removal gives up no message store, not even a dead one.
-pub const KEEP_MESSAGES_HEADER: &str = "switchboard-keep-messages";
-
 /// Body of `PUT /v1/message-rules/{name}`, with at least one pattern.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -57,8 +54,11 @@ pub struct MessageRuleList {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageStoreBody {
-    /// ID of the directory node that gets the embedded store.
-    pub node: u64,
+    /// Engine that the cluster is to use.
+    pub engine: StoreEngine,
+    /// Whether the messages of the present store may be given up. They do not move.
+    #[serde(default)]
+    pub accept_loss: bool,
 }
 
 /// Engine of a message store.
@@ -66,7 +66,7 @@ pub struct MessageStoreBody {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum StoreEngine {
-    /// Database on the disk of one directory node.
+    /// Database on the disk of every directory node.
     Embedded,
     /// Redis or Valkey.
     Redis,
@@ -76,31 +76,18 @@ pub enum StoreEngine {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageStoreDetails {
-    /// Engine of the store; null until the first rule or move chooses a store.
+    /// Engine of the store; null until the first rule chooses a store.
     pub engine: Option<StoreEngine>,
-    /// ID of the directory node with the embedded store; null without such a store.
+    /// ID of the directory node that serves the embedded store, which is the leader; else null.
     pub node: Option<u64>,
 }
 
-/// Answer to `PUT /v1/message-store`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct MessageStoreMoved {
-    /// Engine of the store, which is `embedded`.
-    pub engine: StoreEngine,
-    /// ID of the directory node with the store.
-    pub node: u64,
-    /// Present if the messages could not go along: the cause, and the way to bring them back.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub message: Option<String>,
-}
-
 /// Answer to `POST /v1/message-store/compact`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageStoreCompacted {
-    /// Length of the former file, in bytes.
+    /// Length of the largest former file among the nodes, in bytes.
     pub file_bytes_before: u64,
-    /// Length of the new file, in bytes.
+    /// Length of the new file of that node, in bytes.
     pub file_bytes: u64,
 }

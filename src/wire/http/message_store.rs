@@ -39,8 +39,6 @@ pub struct MessageStoreReport {
 pub enum StoreState {
     /// The store takes messages.
     Ready,
-    /// The store restarts, opens its file or finishes a move. Stored pushes wait for it.
-    Paused,
     /// The store refuses messages for lack of room: those of all apps, or those of `full_apps`.
     Full,
     /// The process can't use the store, so its stored pushes fail.
@@ -52,20 +50,13 @@ pub enum StoreState {
 
 impl StoreState {
     /// All states.
-    pub const ALL: [Self; 5] = [
-        Self::Ready,
-        Self::Paused,
-        Self::Full,
-        Self::Unavailable,
-        Self::Unknown,
-    ];
+    pub const ALL: [Self; 4] = [Self::Ready, Self::Full, Self::Unavailable, Self::Unknown];
 
     /// Name in JSON and in metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Ready => "ready",
-            Self::Paused => "paused",
             Self::Full => "full",
             Self::Unavailable => "unavailable",
             Self::Unknown => "unknown",

@@ -46,7 +46,7 @@ pub use audit::{AuditEntry, AuditList};
 pub use call::{CallBody, CallResponse, HandlerError};
 pub use cluster::{
     AddMemberBody, Cluster, Gateway, Gateways, Info, LeaderAnswer, Member, MemberAnswer,
-    MemberRemoved, MemberRole, ReconnectBackoff, TransferLeaderBody,
+    MemberRole, ReconnectBackoff, TransferLeaderBody,
 };
 pub use control::{
     BanAnswer, BanBody, BanList, BannedBody, DisconnectAnswer, DisconnectBody, MetaAnswer,
@@ -61,8 +61,8 @@ pub use lookup::{ConnectionBody, ConnectionList, LastEnd, Stats, UserBody, Users
 pub use member_rules::{MemberRuleBody, MemberRuleInfo, MemberRuleList, RuleTopics, TopicUsers};
 pub use message_backup::MessagesRestored;
 pub use message_rules::{
-    KEEP_MESSAGES_HEADER, MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreBody,
-    MessageStoreCompacted, MessageStoreDetails, MessageStoreMoved, StoreEngine,
+    MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreBody, MessageStoreCompacted,
+    MessageStoreDetails, StoreEngine,
 };
 pub use message_store::{MessageStoreReport, StoreState};
 pub use messages::{

@@ -1,7 +1,7 @@
-//! `messages save` and `messages restore` in running clusters.
+//! `messages restore`, with the backups of messages that release 0.6.0 saves.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use switchboard_test_kit::released_program;
 
 use axum::http::Method;
 use serde_json::{Value, json};
@@ -50,13 +50,10 @@ async fn create_shop(cluster: &Cluster) {
 }
 
 async fn push_to_shop(cluster: &Cluster, data: &str) {
+    let (api, body) = (&cluster.apis()[0], json!({ "data": data }));
     let pushed = cluster
         .http
-        .post(
-            &cluster.apis()[0],
-            "/v1/topics/room:%C3%BC/push?app=shop",
-            json!({ "data": data }),
-        )
+        .post(api, "/v1/topics/room:%C3%BC/push?app=shop", body)
         .await;
     assert!(pushed.body["position"].is_string(), "{}", pushed.body);
 }
@@ -73,46 +70,41 @@ async fn room_of_shop(cluster: &Cluster) -> Value {
         .take()
 }
 
+/// Starts a node of the release; `None` leaves the test out.
+async fn released_cluster() -> Option<Cluster> {
+    let mut cluster = Cluster::found(1);
+    cluster.program = released_program()?;
+    cluster.start_all(&[], 0).await;
+    Some(cluster)
+}
+
+/// Backup of the messages of such a node.
+async fn save(released: &Cluster) -> Vec<u8> {
+    let mut save = tokio::process::Command::new(&released.program);
+    save.args(["messages", "save", "-", "--api", &released.node(1).api()]);
+    let saved = save.output().await.unwrap();
+    assert!(saved.status.success(), "{saved:?}");
+    saved.stdout
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_gets_the_restored_messages_and_a_gap_after_the_loss_of_the_store() {
+async fn a_reader_gets_the_restored_messages_and_a_gap_before_the_newer_ones() {
+    let Some(old) = released_cluster().await else {
+        return;
+    };
+    open_store(&old).await;
+    let since = store(&old, &old.node(1).api(), "ann", "seen").await;
+    for text in ["a", "b"] {
+        store(&old, &old.node(1).api(), "ann", text).await;
+    }
+
     let mut cluster = Cluster::start_secured(3, 1).await;
-    open_store(&cluster).await;
     let (api, file) = (
         cluster.gateway("gw-1").api(),
         cluster.file("messages").display().to_string(),
     );
-    let since = store(&cluster, &api, "ann", "seen").await;
-    for text in ["a", "b"] {
-        store(&cluster, &api, "ann", text).await;
-    }
-    let saved = succeed(
-        &cluster,
-        &format!("messages save {file} -o json --api {api}"),
-    )
-    .await
-    .json();
-    assert_eq!(
-        (&saved["messages"], &saved["streams"]),
-        (&json!(3), &json!(1))
-    );
-    assert_eq!(
-        fs::metadata(&file).unwrap().permissions().mode() & 0o777,
-        0o600
-    );
-    store(&cluster, &api, "ann", "lost").await;
-
-    let node = cluster.http.get(&api, "/v1/message-store").await.body["node"]
-        .as_u64()
-        .unwrap();
-    kill(&mut cluster, node);
-    let down = cluster
-        .verb(&["messages", "save", &file, "--overwrite", "--api", &api])
-        .await;
-    assert!(
-        down.code == 4 && down.err.contains("--data-dir"),
-        "{down:?}"
-    );
-    cluster.remove(node).await;
+    fs::write(&file, save(&old).await).unwrap();
+    open_store(&cluster).await;
     store(&cluster, &api, "ann", "newer").await;
     for (api, restored) in [(api.clone(), 3), (cluster.apis().remove(0), 0)] {
         let counts = succeed(
@@ -126,17 +118,19 @@ async fn a_reader_gets_the_restored_messages_and_a_gap_after_the_loss_of_the_sto
             (&json!(restored), &json!(3 - restored))
         );
     }
-    assert_eq!(inbox(&cluster, &since).await, "a b gap newer");
     let audit = cluster.http.get(&api, "/v1/audit").await.body.to_string();
-    assert!(
-        audit.contains("store.save") && audit.contains("store.restore"),
-        "{audit}"
-    );
+    assert!(audit.contains("store.restore"), "{audit}");
+
+    let leader = cluster.leader().await;
+    kill(&mut cluster, leader);
+    assert_eq!(inbox(&cluster, &since).await, "a b gap newer");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_backup_goes_through_pipes_into_another_cluster_as_far_as_rules_and_room_allow() {
-    let old = Cluster::start(1, 0).await;
+    let Some(old) = released_cluster().await else {
+        return;
+    };
     open_store(&old).await;
     create_shop(&old).await;
     store(&old, &old.node(1).api(), "ann", "a").await;
@@ -144,16 +138,11 @@ async fn a_large_backup_goes_through_pipes_into_another_cluster_as_far_as_rules_
         push_to_shop(&old, &number.to_string().repeat(900_000)).await;
     }
     push_to_shop(&old, "last").await;
-    let saved = run(&mut command(&old, "messages save -"), b"").await;
-    assert_ends(&saved, 0, "9 messages of 2 streams");
+    let saved = save(&old).await;
 
     let mut new = Cluster::start_with(1, 0, &["--message-store-max-size", "4MiB"]).await;
     let restore = async |cluster: &Cluster| {
-        run(
-            &mut command(cluster, "messages restore - -o json"),
-            &saved.stdout,
-        )
-        .await
+        run(&mut command(cluster, "messages restore - -o json"), &saved).await
     };
     assert_ends(&restore(&new).await, 1, "no rule covers 9 messages");
     open_store(&new).await;
@@ -179,47 +168,26 @@ async fn a_large_backup_goes_through_pipes_into_another_cluster_as_far_as_rules_
         "{counts}"
     );
     assert!(room_of_shop(&new).await == room_of_shop(&old).await);
-
-    old.http
-        .send(
-            Method::DELETE,
-            &old.node(1).api(),
-            "/v1/apps/shop",
-            &[],
-            None,
-        )
-        .await
-        .unwrap();
-    assert_ends(
-        &run(&mut command(&old, "messages save without-shop"), b"").await,
-        0,
-        "",
-    );
-    assert!(fs::metadata(old.file("without-shop")).unwrap().len() < 1000);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[expect(clippy::too_many_lines, reason = "a list of cases")]
 async fn a_wrong_file_is_refused_with_its_cause_before_anything_changes() {
     let mut cluster = Cluster::start(1, 0).await;
     let ends = async |cluster: &Cluster, words: &str, code, message: &str| {
         assert_ends(&run(&mut command(cluster, words), b"").await, code, message);
     };
-    ends(&cluster, "messages save without-rules", 0, "").await;
+    let Some(old) = released_cluster().await else {
+        return;
+    };
+    fs::write(cluster.file("without-rules"), save(&old).await).unwrap();
     ends(&cluster, "messages restore without-rules", 0, "").await;
     create_shop(&cluster).await;
+    create_shop(&old).await;
     for _ in 0..6 {
-        push_to_shop(&cluster, &"x".repeat(900_000)).await;
+        push_to_shop(&old, &"x".repeat(900_000)).await;
     }
-    ends(&cluster, "messages save good", 0, "").await;
-    ends(&cluster, "messages save good", 2, "--overwrite").await;
-    ends(
-        &cluster,
-        "messages save of-shop --app shop",
-        2,
-        "covers all apps",
-    )
-    .await;
+    let good = save(&old).await;
+    fs::write(cluster.file("good"), &good).unwrap();
     ends(
         &cluster,
         "messages restore good --app shop",
@@ -227,30 +195,8 @@ async fn a_wrong_file_is_refused_with_its_cause_before_anything_changes() {
         "covers all apps",
     )
     .await;
-    assert!(
-        std::process::Command::new("mkfifo")
-            .arg(cluster.file("pipe"))
-            .status()
-            .unwrap()
-            .success()
-    );
-    ends(
-        &cluster,
-        "messages save pipe --overwrite",
-        2,
-        "is no regular file",
-    )
-    .await;
-    ends(
-        &cluster,
-        "snapshot save snapshot",
-        0,
-        "`switchboard messages save FILE` saves them",
-    )
-    .await;
-    ends(&cluster, "messages delete --topic room:ü --app shop", 0, "").await;
+    ends(&cluster, "snapshot save snapshot", 0, "").await;
 
-    let good = fs::read(cluster.file("good")).unwrap();
     let mut damaged = good.clone();
     damaged[good.len() - 100] ^= 1;
     for (name, bytes) in [
@@ -273,7 +219,6 @@ async fn a_wrong_file_is_refused_with_its_cause_before_anything_changes() {
         ),
         ("messages restore missing", "no such file"),
         ("messages restore node-1", "this is a directory"),
-        ("messages save --data-dir node-1 file", "stop it first"),
         (
             "snapshot restore good --data-dir new",
             "`switchboard messages restore` takes it",
@@ -281,11 +226,7 @@ async fn a_wrong_file_is_refused_with_its_cause_before_anything_changes() {
     ] {
         ends(&cluster, words, 1, cause).await;
     }
-    assert!(
-        room_of_shop(&cluster).await == json!([])
-            && !cluster.file("new").exists()
-            && !cluster.file("file").exists()
-    );
+    assert!(room_of_shop(&cluster).await == json!([]) && !cluster.file("new").exists());
 
     let unused = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     kill(&mut cluster, 1);
@@ -298,21 +239,12 @@ async fn a_wrong_file_is_refused_with_its_cause_before_anything_changes() {
             ],
         )
         .await;
-    let engine = async || {
-        cluster
-            .http
-            .try_get(&cluster.node(1).api(), "/v1/message-store")
-            .await
-    };
-    eventually("the cluster uses Redis", async || {
-        engine().await.filter(|it| it.body["engine"] == "redis")
-    })
-    .await;
+    cluster.wait_ready().await;
     ends(
         &cluster,
-        "messages save file",
-        1,
-        "use the backups of Redis",
+        "messages store --engine redis --accept-loss",
+        0,
+        "",
     )
     .await;
     ends(

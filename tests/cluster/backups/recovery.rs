@@ -6,10 +6,10 @@ use std::path::Path;
 use serde_json::json;
 
 use super::without_tmp::contents;
-use super::{inbox, kill, succeed};
+use super::{inbox, succeed};
 use crate::discovery;
-use crate::harness::{Cluster, Socket, eventually};
-use crate::stored::redis::{open_store, store};
+use crate::harness::{Cluster, Process, Socket, eventually};
+use crate::stored::redis::{open_store, read, store, texts};
 
 /// Stores the messages `a` and `b` for `ann`, and returns the position before them.
 async fn fill(cluster: &Cluster) -> String {
@@ -21,23 +21,14 @@ async fn fill(cluster: &Cluster) -> String {
     positions.remove(0)
 }
 
-/// Starts three nodes with the autopilot and a gateway. Returns the result of [`fill`], and the
-/// place of the node with the store.
-async fn listed_cluster() -> (Cluster, String, u64) {
+/// Starts three nodes with the autopilot and a gateway. Returns the result of [`fill`], too.
+async fn listed_cluster() -> (Cluster, String) {
     let mut cluster = Cluster::found(3);
     discovery::start_all(&mut cluster, 1..=3, 1..=3).await;
     cluster.start_gateway("gw-1").await;
     discovery::all_vote(&cluster).await;
     let since = fill(&cluster).await;
-    let place = (1..=3)
-        .find(|place| {
-            cluster
-                .data_dir(*place)
-                .join("messages/store.redb")
-                .exists()
-        })
-        .unwrap();
-    (cluster, since, place)
+    (cluster, since)
 }
 
 /// Waits until the gateway follows the cluster with this id.
@@ -64,109 +55,78 @@ fn force(old: &Path, new: &Path) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_survivor_with_the_store_keeps_all_messages_under_a_new_id_without_a_gap() {
-    let (mut cluster, since, place) = listed_cluster().await;
-    let other = place % 3 + 1;
+async fn any_survivor_brings_its_messages_into_a_forced_cluster() {
+    let (mut cluster, since) = listed_cluster().await;
     for api in cluster.apis() {
         assert_eq!(
             cluster.http.get(&api, "/v1/message-rules").await.status,
             200
         );
     }
-    let id = discovery::kill(&mut cluster, place);
     cluster.nodes.clear();
 
-    let without = succeed(
-        &cluster,
-        &force(&cluster.data_dir(other), &cluster.file("unused")),
-    )
-    .await;
-    assert_eq!(
-        without.json()["new"]["messages"],
-        json!({ "state": "not_kept", "node": id, "error": null })
-    );
-    assert!(
-        without
-            .err
-            .contains("switchboard messages save --data-dir DIR FILE"),
-        "{without:?}"
-    );
+    let mut id = json!(null);
+    for place in 1..=3 {
+        let old = cluster.data_dir(place);
+        let before = contents(&old);
+        let forced = succeed(
+            &cluster,
+            &force(&old, &cluster.file(&format!("new-{place}"))),
+        )
+        .await;
+        assert_eq!(
+            (&forced.json()["new"]["messages"], &*forced.err),
+            (&json!({ "state": "kept" }), "")
+        );
+        assert!(contents(&old) == before);
+        fs::remove_dir_all(old).unwrap();
+        id = forced.json()["new"]["cluster_id"].take();
+    }
 
-    let (old, new) = (cluster.data_dir(place), cluster.file("new"));
-    let before = contents(&old);
-    let forced = succeed(&cluster, &force(&old, &new)).await;
-    assert_eq!(
-        (&forced.json()["new"]["messages"], &*forced.err),
-        (&json!({ "state": "kept", "gap": false }), "")
-    );
-    assert!(contents(&old) == before);
-    (1..=3).for_each(|at| fs::remove_dir_all(cluster.data_dir(at)).unwrap());
-    fs::rename(&new, cluster.data_dir(other)).unwrap();
+    fs::rename(cluster.file("new-3"), cluster.data_dir(2)).unwrap();
     discovery::start_all(&mut cluster, 1..=3, 1..=3).await;
-    follow(&cluster, &forced.json()["new"]["cluster_id"]).await;
+    follow(&cluster, &id).await;
+    discovery::all_vote(&cluster).await;
+    discovery::kill(&mut cluster, 2);
     store(&cluster, &cluster.gateway("gw-1").api(), "ann", "c").await;
-    assert_eq!(inbox(&cluster, &since).await, "a b c");
+    assert_eq!(inbox(&cluster, &since).await, "a b gap c");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restored_snapshot_names_the_way_to_the_messages_which_also_works_with_a_damaged_log() {
-    let mut cluster = Cluster::start(1, 1).await;
-    let since = fill(&cluster).await;
-    let (api, data) = (
-        cluster.node(1).api(),
-        cluster.data_dir(1).display().to_string(),
+async fn one_backup_brings_the_messages_to_all_nodes_of_a_new_cluster() {
+    let (mut cluster, since) = listed_cluster().await;
+    let (api, backup) = (
+        cluster.gateway("gw-1").api(),
+        cluster.file("backup").display().to_string(),
     );
-    let [snapshot, messages, old] =
-        ["snapshot", "messages", "old"].map(|name| cluster.file(name).display().to_string());
-    succeed(&cluster, &format!("snapshot save {snapshot} --api {api}")).await;
-    kill(&mut cluster, 1);
-    fs::write(
-        cluster.data_dir(1).join("identity"),
-        "damaged beyond repair",
-    )
-    .unwrap();
-    assert_eq!(cluster.nodes.get_mut(&1).unwrap().run_again().await, 1);
-    assert!(
-        cluster.node(1).log().contains("messages save --data-dir"),
-        "{}",
-        cluster.node(1).log()
-    );
+    let saved = succeed(&cluster, &format!("snapshot save {backup} --api {api}")).await;
+    assert!(!saved.err.contains("not in this backup"), "{saved:?}");
+    let facts = succeed(&cluster, &format!("snapshot inspect {backup} -o json")).await;
+    assert_eq!(facts.json()["messages"], 3);
+    store(&cluster, &api, "ann", "lost").await;
 
-    fs::rename(&data, &old).unwrap();
-    let restored = succeed(
-        &cluster,
-        &format!("snapshot restore {snapshot} --data-dir {data} -o json"),
-    )
-    .await;
-    assert!(
-        restored.err.contains("no stored messages")
-            && restored.err.contains("messages restore FILE"),
-        "{restored:?}"
+    for place in 1..=3 {
+        discovery::lose_volume(&mut cluster, place);
+    }
+    let restore = format!(
+        "snapshot restore {backup} -o json --data-dir {}",
+        cluster.data_dir(1).display()
     );
-    let before = contents(old.as_ref());
-    let saved = succeed(
-        &cluster,
-        &format!("messages save --data-dir {old} {messages}"),
-    )
-    .await;
-    assert!(
-        saved.out.contains("3 messages") && saved.err.contains("lacks the ids of apps"),
-        "{saved:?}"
-    );
-    assert!(contents(old.as_ref()) == before);
-    cluster.start_node(1).await;
+    let whole = fs::read(&backup).unwrap();
+    fs::write(&backup, &whole[..whole.len() - 20]).unwrap();
+    let cut = cluster.verb(&restore.split(' ').collect::<Vec<_>>()).await;
+    assert_eq!(cut.code, 1, "{cut:?}");
+
+    fs::write(&backup, whole).unwrap();
+    let restored = succeed(&cluster, &restore).await;
+    discovery::start_all(&mut cluster, 1..=3, 1..=3).await;
     follow(&cluster, &restored.json()["cluster_id"]).await;
+    discovery::all_vote(&cluster).await;
+    discovery::kill(&mut cluster, 1);
     store(&cluster, &api, "ann", "c").await;
-    succeed(
-        &cluster,
-        &format!("messages restore {messages} --api {api}"),
-    )
-    .await;
-    let mut client = Socket::open(
-        cluster.gateway("gw-1"),
-        &format!("/ws?user=ann&inbox_since={since}"),
-    )
-    .await;
+
+    let path = format!("/ws?user=ann&inbox_since={since}");
+    let mut client = Socket::open(cluster.gateway("gw-1"), &path).await;
     client.welcome().await;
     assert_eq!(
         [client.expect_push().await, client.expect_push().await],
@@ -177,42 +137,56 @@ async fn a_restored_snapshot_names_the_way_to_the_messages_which_also_works_with
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_autopilot_sets_the_messages_of_a_removed_node_aside_and_they_can_be_rescued() {
-    let (mut cluster, since, place) = listed_cluster().await;
-    let (id, mut removed) = (
-        discovery::id(&cluster, place),
-        cluster.nodes.remove(&place).unwrap(),
-    );
-    removed.kill();
-    cluster.remove(id).await;
-    let api = cluster.gateway("gw-1").api();
-    store(&cluster, &api, "ann", "c").await;
-    assert_eq!(removed.run_again().await, 1);
-    discovery::start(&mut cluster, place, 1..=3).await;
+async fn a_scheduled_backup_has_the_messages() {
+    let mut cluster = Cluster::found(1);
+    let folder = cluster.file("backups").display().to_string();
+    cluster
+        .start_all(&["--backup-dir", &folder, "--backup-every", "1s"], 1)
+        .await;
+    fill(&cluster).await;
+
+    eventually("the newest backup has the messages", async || {
+        let facts = cluster
+            .verb(&["snapshot", "inspect", &folder, "-o", "json"])
+            .await;
+        (facts.code == 0 && facts.json()["messages"] == 3).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_takes_the_data_directory_of_serve_and_names_a_missing_secret_at_once() {
+    let old = Cluster::start_secured(1, 1).await;
+    let since = fill(&old).await;
+    let (api, backup) = (old.node(1).api(), old.file("backup").display().to_string());
+    succeed(&old, &format!("apps create shop --api {api}")).await;
+    succeed(&old, &format!("snapshot save {backup} --api {api}")).await;
+
+    let new = Cluster::found(1);
+    let launch = new.host_launch(1, &new.peers());
+    let restore = format!("snapshot restore {backup} --data-dir");
+    let without = succeed(&new, &format!("{restore} {}", new.file("unused").display())).await;
     assert!(
-        cluster
-            .node(place)
-            .log()
-            .contains("messages save --data-dir"),
-        "{}",
-        cluster.node(place).log()
+        without.err.contains("the cluster secret of this backup"),
+        "{without:?}"
     );
 
-    let (dir, file) = (
-        cluster.data_dir(place).display().to_string(),
-        cluster.file("rescued").display().to_string(),
-    );
-    for dir in [format!("{dir}/former"), dir] {
-        let saved = succeed(
-            &cluster,
-            &format!("messages save --data-dir {dir} {file} --overwrite"),
-        )
-        .await;
-        assert!(
-            saved.out.contains("3 messages") && saved.err.is_empty(),
-            "{saved:?}"
-        );
-    }
-    succeed(&cluster, &format!("messages restore {file} --api {api}")).await;
-    assert_eq!(inbox(&cluster, &since).await, "a b gap c");
+    let is_secret = |(name, _): &&(String, String)| name == "SWITCHBOARD_CLUSTER_SECRET_FILE";
+    let (_, secret) = old.environment.iter().find(is_secret).unwrap();
+    let data = new.file("host-1").display().to_string();
+    let with = succeed(
+        &new,
+        &format!("{restore} {data} --cluster-secret-file {secret}"),
+    )
+    .await;
+    assert_eq!(with.err, "");
+
+    let host = Process::launched(launch.with_flags(&[
+        "--cluster-secret-file",
+        secret,
+        "--anonymous-clients",
+    ]))
+    .await;
+    let page = read(&old, &host.api(), &format!("since={since}")).await;
+    assert_eq!(texts(&page), ["a", "b"]);
 }

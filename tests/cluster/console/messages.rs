@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use super::{Browser, FINE, HOSTILE, PHONE};
+use super::{Browser, HOSTILE, PHONE};
 use crate::harness::{Cluster, eventually};
-use crate::stored::redis::{open_store, try_store};
+use crate::stored::redis::{PORT, Redis, open_store, try_store};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rules_are_set_and_stored_messages_are_shown_as_text_and_deleted() {
@@ -20,7 +20,7 @@ async fn rules_are_set_and_stored_messages_are_shown_as_text_and_deleted() {
     browser.fill("Topics", "room:*\nthe hall\n").await;
     browser.press("Create").await;
     browser
-        .sees(&["The message store is on directory node 1."])
+        .sees(&["The message store is on every directory node."])
         .await;
     browser.press("Change chat").await;
     browser.fill("Messages", "4321").await;
@@ -91,62 +91,26 @@ async fn every_page_names_a_store_that_fails_and_none_blames_the_directory() {
     let Some(mut browser) = Browser::start().await else {
         return;
     };
-    let mut cluster = Cluster::start(3, 0).await;
+    let mut cluster = Cluster::found(1);
+    let Some(redis) = Redis::start(&cluster, PORT, "", None).await else {
+        return;
+    };
+    cluster.environment.push(redis.setting("sender"));
+    cluster.start_all(&[], 0).await;
     cluster.start_steady_gateways(1).await;
     open_store(&cluster).await;
     let (http, gateway) = (cluster.http.clone(), cluster.gateway("gw-1").api());
-    let node = http.get(&gateway, "/v1/message-store").await.body["node"]
-        .as_u64()
-        .unwrap();
-    let place = format!("The message store is on directory node {node}.");
-    browser
-        .open(&cluster.node(node % 3 + 1).api(), "light", PHONE)
-        .await;
-    browser.sees(&[FINE, &place, "of 1,024 MiB used"]).await;
+    let place = "The message store is Redis.";
+    browser.open(&cluster.node(1).api(), "light", PHONE).await;
+    browser.sees(&[place, "used and no limit"]).await;
     browser.run(json!(["record", ".findings"])).await;
 
-    let unused = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    cluster
-        .start_gateway_with(
-            "gw-2",
-            &[
-                "--message-store",
-                &format!("redis://{}", unused.local_addr().unwrap()),
-            ],
-        )
-        .await;
-    cluster.wait_ready().await;
-    assert_eq!(
-        try_store(&http, &cluster.gateway("gw-2").api(), "ann", "a").await,
-        None
-    );
-    browser
-        .sees(&[
-            "The message store did not take pushes at gateway gw-2",
-            "--message-store embedded",
-        ])
-        .await;
-    browser.sees_verdict("Stored pushes fail").await;
-
-    cluster.nodes.get_mut(&node).unwrap().kill();
+    let refusal = redis.ip.clone();
+    drop(redis);
     assert_eq!(try_store(&http, &gateway, "ann", "b").await, None);
-    let remedy = format!("start node {node}");
-    let name = format!("node {node} ({})", cluster.ip(node));
-    let both = format!("Stored messages are down: {name} has the store, and does not answer");
-    browser
-        .sees(&[&both, &remedy, "If one more node fails"])
-        .await;
+    let finding = "The message store in Redis is unavailable";
+    browser.sees(&[finding, "look at that server"]).await;
     browser.sees_verdict("Stored pushes fail").await;
-    eventually("the dead node has one card", async || {
-        (browser
-            .run(json!(["texts", ".findings li"]))
-            .await
-            .as_array()?
-            .len()
-            == 1)
-            .then_some(())
-    })
-    .await;
     let shown = browser.run(json!(["recorded"])).await.to_string();
     assert!(
         !shown.contains("no answer in the directory") && !shown.contains("not affected"),
@@ -156,11 +120,10 @@ async fn every_page_names_a_store_that_fails_and_none_blames_the_directory() {
 
     for (page, own) in [("#/nodes", "leads in term"), ("#/rules", "Create a rule")] {
         browser.go(page).await;
-        browser.sees(&[own, &both, &remedy, &place]).await;
+        browser.sees(&[own, finding, place]).await;
         assert_no_errno(&mut browser).await;
         assert_usable(&mut browser).await;
     }
-    let refusal = format!("node {node} has the message store, and");
     browser.go("#/users/ann").await;
     browser.sees(&["offline", &refusal]).await;
     browser.go("#/push?user=ann").await;

@@ -14,7 +14,6 @@ mod https;
 mod lag;
 mod load;
 pub mod packages;
-mod preload;
 mod process;
 mod socket;
 mod time;
@@ -39,7 +38,6 @@ pub use http::{Answer, Http};
 pub use https::Https;
 pub use lag::LaggingLink;
 pub use load::Load;
-pub use preload::preloaded;
 pub use process::{PROGRAM, Process, verb};
 pub use socket::{Socket, connect_from, while_they_stay};
 pub use switchboard_test_kit::{CommandOutput, pause};
@@ -499,4 +497,10 @@ pub async fn in_time<T>(what: &str, done: impl Future<Output = T>) -> T {
     tokio::time::timeout(limit, done)
         .await
         .unwrap_or_else(|_| panic!("in vain waited {limit:?} for {what}"))
+}
+
+/// Path of the library `faults/NAME.rs`, for `LD_PRELOAD`.
+pub fn preloaded(name: &str) -> String {
+    let library = switchboard_test_kit::preloaded(name, env!("CARGO_TARGET_TMPDIR").as_ref());
+    library.display().to_string()
 }

@@ -93,7 +93,7 @@ async fn procedures_in_sequence_keep_the_data_and_the_stored_messages() {
 }
 
 #[tokio::test]
-async fn the_upgrade_and_the_way_back_work_as_printed_and_lose_nothing() {
+async fn the_upgrade_works_as_printed_and_loses_nothing() {
     if released_program().is_none() {
         return;
     }

@@ -377,13 +377,7 @@ async fn prometheus_sees_a_healthy_cluster_and_each_of_its_faults() {
     let Installation {
         cluster, members, ..
     } = &mut installation;
-    let dead = cluster
-        .http
-        .get(&cluster.node(1).api(), "/v1/message-store")
-        .await
-        .body["node"]
-        .as_u64()
-        .unwrap();
+    let dead = cluster.leader().await;
     cluster.nodes.get_mut(&dead).unwrap().kill();
     assert_eq!(
         prometheus.fires("SwitchboardProcessDown").await["instance"],
@@ -395,12 +389,12 @@ async fn prometheus_sees_a_healthy_cluster_and_each_of_its_faults() {
         (&dead.to_string(), &members[dead as usize - 1])
     );
     prometheus.fires("SwitchboardNoFailureTolerated").await;
-    prometheus.fires("SwitchboardStoreUnavailable").await;
     assert!(!prometheus.fired().await.contains("SwitchboardNoQuorum"));
 
     let second = cluster.follower().await;
     cluster.nodes.get_mut(&second).unwrap().kill();
     prometheus.fires("SwitchboardNoQuorum").await;
+    prometheus.fires("SwitchboardStoreUnavailable").await;
     for id in [dead, second] {
         cluster.nodes.get_mut(&id).unwrap().restart().await;
     }

@@ -6,8 +6,10 @@ use super::{Program, assert_none};
 use crate::harness::Cluster;
 
 /// Commands, and entries of [`promises`], whose end the changelog announces.
-const ANNOUNCED: [&str; 3] = [
+const ANNOUNCED: [&str; 5] = [
     "standalone",
+    "messages save",
+    "messages store --node",
     "directory --open-routes default health metrics",
     "gateway --open-routes default health metrics",
 ];

@@ -4,6 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::io::Write;
 use std::path::Path;
+use switchboard_test_kit::Launch;
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -119,6 +120,12 @@ async fn archived_messages_of_both_engines_and_of_a_backup_open_whole() {
                 _redis = Some(redis);
             }
             start(&mut cluster, archive, engine).await;
+            if is_redis {
+                // The archive has no data directory of the cluster that used Redis.
+                wait_usable(&cluster).await;
+                let change = ["messages", "store", "--engine", "redis", "--accept-loss"];
+                assert_eq!(Program::today().run_at(&cluster, &change).await.code, 0);
+            }
             let what = format!("{release} with {}", if is_redis { "Redis" } else { engine });
             assert_whole(&what, &cluster.http, &streams).await;
         }
@@ -138,47 +145,6 @@ async fn archived_messages_of_both_engines_and_of_a_backup_open_whole() {
                 &embedded("raft-log"),
             )
             .await;
-        }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_archived_embedded_store_is_saved_without_a_node() {
-    for (_, archive) in &archives() {
-        for engine in ["raft-log", "sled"]
-            .into_iter()
-            .filter(|engine| archive.join(engine).join("messages").exists())
-        {
-            let streams = json_in(archive, &format!("{engine}.json")).unwrap()["messages"].take();
-            let count: usize = streams
-                .as_object()
-                .unwrap()
-                .values()
-                .map(|shown| shown.as_array().unwrap().len())
-                .sum();
-            let place = Cluster::found(0);
-            // That release leaves the store of a removed member beside the folder `former`.
-            copy(&archive.join(engine), &place.file("former"));
-            std::fs::rename(place.file("former/messages"), place.file("messages")).unwrap();
-            for dir in [archive.join(engine), place.file("former")] {
-                let [dir, file] = [dir, place.file("saved")].map(|path| path.display().to_string());
-                let saved = place
-                    .verb(&[
-                        "messages",
-                        "save",
-                        "--data-dir",
-                        &dir,
-                        &file,
-                        "--overwrite",
-                        "-ojson",
-                    ])
-                    .await;
-                assert_eq!(
-                    (&saved.json()["messages"], &*saved.err),
-                    (&json!(count), ""),
-                    "{dir}"
-                );
-            }
         }
     }
 }
@@ -225,32 +191,52 @@ async fn follow(gateways: &[String], mut since: String, got: &RefCell<Vec<String
     }
 }
 
-/// Replaces all processes, and calls `more` before each of them and at the end.
-async fn upgrade(cluster: &mut Cluster, more: impl AsyncFn()) {
-    let names: Vec<String> = cluster.gateways.keys().cloned().collect();
-    for nth in 0..3 + names.len() {
+/// Replaces the nodes in this order, and then the gateways. Calls `more` before each process and at
+/// the end, but between the nodes only if the store serves then.
+async fn upgrade(
+    cluster: &mut Cluster,
+    order: [u64; 3],
+    serves_between: bool,
+    more: impl AsyncFn(),
+) {
+    let change = |launch: &mut Launch| launch.program = PROGRAM.into();
+    for node in order {
+        if serves_between || node == order[0] {
+            more().await;
+        }
+        replace(cluster.nodes.get_mut(&node).unwrap(), change).await;
+        cluster.wait_ready().await;
+    }
+
+    for name in cluster.gateways.keys().cloned().collect::<Vec<_>>() {
         more().await;
-        let process = match nth.checked_sub(3) {
-            None => cluster.nodes.get_mut(&(nth as u64 + 1)),
-            Some(gateway) => cluster.gateways.get_mut(&names[gateway]),
-        };
-        replace(process.unwrap(), |launch| launch.program = PROGRAM.into()).await;
+        replace(cluster.gateways.get_mut(&name).unwrap(), change).await;
         cluster.wait_ready().await;
     }
     more().await;
 }
 
-async fn go_on_through_an_upgrade(is_redis: bool) {
+/// Store of the release, and the turn of its node in the upgrade.
+#[derive(Clone, Copy, PartialEq)]
+enum FormerStore {
+    InRedis,
+    OnLastNode,
+    OnFirstNode,
+}
+
+async fn go_on_through_an_upgrade(former: FormerStore) {
     let Some(release) = Program::released() else {
         return;
     };
     let mut cluster = release.found(3);
     let mut _redis = None;
-    if is_redis {
-        let Some(redis) = Redis::start(&cluster, PORT, "", None).await else {
+    if former == FormerStore::InRedis {
+        let Some(redis) = Redis::start(&cluster, PORT, "appendonly yes", None).await else {
             return;
         };
-        cluster.environment.push(redis.setting("sender"));
+        cluster
+            .environment
+            .push(("SWITCHBOARD_MESSAGE_STORE".to_owned(), redis.url("sender")));
         _redis = Some(redis);
     }
     cluster
@@ -266,6 +252,10 @@ async fn go_on_through_an_upgrade(is_redis: bool) {
         .map(|it| it.address("clients").to_owned())
         .collect();
     let first = store(&cluster, &apis[0], "ann", "first").await;
+    let owner = http.get(&apis[0], "/v1/message-store").await.body["node"].as_u64();
+    let serves_between = former != FormerStore::OnFirstNode;
+    let mut order = [1, 2, 3];
+    order.sort_by_key(|node| (Some(*node) == owner) == serves_between);
 
     let (sent, is_stopped, got) = (Cell::new(0), Cell::new(false), RefCell::new(Vec::new()));
     let has_arrived = async |count| {
@@ -276,7 +266,7 @@ async fn go_on_through_an_upgrade(is_redis: bool) {
     };
     let work = async {
         let upgrading = async {
-            upgrade(&mut cluster, async || {
+            upgrade(&mut cluster, order, serves_between, async || {
                 has_arrived(sent.get() + apis.len()).await
             })
             .await;
@@ -297,14 +287,30 @@ async fn go_on_through_an_upgrade(is_redis: bool) {
     );
     let page = read(&cluster, &apis[0], &format!("since={first}")).await;
     assert_eq!((texts(&page)[0], &page["recovered"]), ("0", &json!(true)));
+
+    if let Some(owner) = owner {
+        let mut lost = cluster.nodes.remove(&owner).unwrap();
+        lost.kill();
+        let api = cluster.gateway("gw-1").api();
+        assert_eq!(store(&cluster, &api, "ann", "first").await, first);
+        assert_eq!(
+            read(&cluster, &api, &format!("since={first}")).await["messages"],
+            page["messages"]
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_of_the_embedded_store_go_on_through_a_rolling_upgrade() {
-    go_on_through_an_upgrade(false).await;
+    go_on_through_an_upgrade(FormerStore::OnLastNode).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upgrade_that_begins_with_the_node_of_the_store_loses_nothing() {
+    go_on_through_an_upgrade(FormerStore::OnFirstNode).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_in_redis_go_on_through_a_rolling_upgrade() {
-    go_on_through_an_upgrade(true).await;
+    go_on_through_an_upgrade(FormerStore::InRedis).await;
 }

@@ -1,7 +1,5 @@
 //! Stored pushes, and reads and deletions of their messages.
 
-use std::time::Duration;
-
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use switchboard_client::{Client, Push, To};
@@ -10,7 +8,7 @@ use super::driver::{Driver, bytes};
 use super::inbox::Inbox;
 use super::{assert_has, cached, connect, patient};
 use crate::harness::Cluster;
-use crate::stored::maintenance::{stop, three_nodes};
+use crate::stored::maintenance::three_nodes;
 use crate::stored::services::{set_rule, start};
 
 fn payloads(read: &Value) -> Value {
@@ -59,7 +57,7 @@ async fn stored_pushes_report_offline_and_store_once_and_reads_join_pages() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_their_defaults_all_libraries_wait_for_a_store_that_restarts_and_store_once() {
+async fn with_their_defaults_all_libraries_wait_for_the_next_leader_and_store_once() {
     let Some(mut drivers) = Driver::all().await else {
         return;
     };
@@ -71,16 +69,11 @@ async fn with_their_defaults_all_libraries_wait_for_a_store_that_restarts_and_st
             .await;
     }
     let (sdk, message) = (Client::new(&api).unwrap(), Push::json(&1).unwrap());
-    stop(&mut cluster, node).await;
+    cluster.nodes.get_mut(&node).unwrap().kill();
     let pushes = drivers
         .iter_mut()
         .map(|driver| driver.call("service.push_to_topic", json!(["room:1", 1])));
-    let mut pushes =
-        Box::pin(async { tokio::join!(join_all(pushes), sdk.push(To::Topic("room:1"), &message)) });
-    let early = tokio::time::timeout(Duration::from_millis(10_200), &mut pushes).await;
-    assert!(early.is_err(), "{early:?}");
-    let ((results, of_sdk), ()) =
-        tokio::join!(pushes, cluster.nodes.get_mut(&node).unwrap().restart());
+    let (results, of_sdk) = tokio::join!(join_all(pushes), sdk.push(To::Topic("room:1"), &message));
     of_sdk.unwrap();
     assert!(
         results.iter().all(|result| result["position"].is_string()),

@@ -9,7 +9,8 @@ use tokio_tungstenite::tungstenite::Message;
 use super::LONG_MS;
 use super::process::Stream;
 use crate::harness::{Cluster, Socket, eventually, let_pass};
-use crate::stored::maintenance::three_nodes;
+use crate::stored::maintenance::open_store;
+use crate::stored::redis::{PORT, Redis};
 
 /// Keyed push with a number, and a timeout that no test waits out.
 fn numbered(target: &Value, n: u64) -> Value {
@@ -261,8 +262,14 @@ async fn after_the_end_of_its_session_a_process_pushes_when_the_others_have_retu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_that_restarts_delays_only_the_pushes_to_the_same_target() {
-    let (mut cluster, node) = three_nodes().await;
+async fn a_slow_store_delays_only_the_pushes_to_the_same_target() {
+    let mut cluster = Cluster::found(1);
+    let Some(redis) = Redis::start(&cluster, PORT, "", None).await else {
+        return;
+    };
+    cluster.environment.push(redis.setting("sender"));
+    cluster.start_all(&[], 1).await;
+    open_store(&cluster).await;
     let mut sender = Stream::start(&cluster, "gw-1", "a").await;
     let mut ann = Socket::open(cluster.gateway("gw-1"), "/ws?user=ann&topics=room:1").await;
     ann.welcome().await;
@@ -274,15 +281,14 @@ async fn a_store_that_restarts_delays_only_the_pushes_to_the_same_target() {
         .await;
     assert_eq!([ann.expect_push().await, ann.expect_push().await], [0, 1]);
 
-    cluster.node(node).terminate();
-    cluster.nodes.get_mut(&node).unwrap().ended().await;
+    redis.ask::<()>("CLIENT PAUSE 60000 WRITE").await;
     let plain = json!({ "topic": "room:1", "store": false });
     for (n, target) in (2..).zip([&stored, &plain, &stored, &json!({ "user": "bob" })]) {
         sender.begin("push", numbered(target, n)).await;
     }
     assert_eq!(bob.expect_push().await, 5);
 
-    cluster.start_node(node).await;
+    redis.ask::<()>("CLIENT UNPAUSE").await;
     for n in 2..5 {
         assert_eq!(ann.expect_push().await, n);
     }

@@ -1,12 +1,12 @@
 //! A stock `EventSource` that returns gets its stored messages or a gap, whatever its id lacks.
 
-use axum::http::Method;
 use serde_json::{Value, json};
 use switchboard_test_kit::released_program;
 
 use super::stored::{add_rule, catch_up, start_storing, store};
 use super::{enter, start};
 use crate::harness::{Cluster, Events, eventually, in_time};
+use crate::stored::redis::{PORT, Redis};
 
 const ANN: &str = "user=ann";
 
@@ -168,7 +168,12 @@ async fn a_new_rule_gives_a_connected_client_its_position_within_a_heartbeat() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_that_was_away_at_the_start_is_a_gap_also_before_the_last_messages() {
-    let mut cluster = Cluster::start(3, 0).await;
+    let mut cluster = Cluster::found(1);
+    let Some(redis) = Redis::start(&cluster, PORT, "", None).await else {
+        return;
+    };
+    cluster.environment.push(redis.setting("sender"));
+    cluster.start_all(&[], 0).await;
     for gateway in ["gw-1", "gw-2"] {
         cluster
             .start_gateway_with(gateway, &["--lease", "30s"])
@@ -176,23 +181,11 @@ async fn a_store_that_was_away_at_the_start_is_a_gap_also_before_the_last_messag
     }
     cluster.wait_ready().await;
     add_rule(&cluster).await;
-    let api = cluster.gateway("gw-2").api();
-    let host = cluster
-        .http
-        .send(Method::GET, &api, "/v1/message-store", &[], None)
-        .await
-        .unwrap()
-        .body["node"]
-        .clone();
-    let (host, query) = (
-        host.as_u64().unwrap(),
-        "user=ann&topics=room:7&inbox_last=1",
-    );
-    cluster.transfer_leader(host % 3 + 1).await;
-    cluster.nodes.get_mut(&host).unwrap().kill();
+    let query = "user=ann&topics=room:7&inbox_last=1";
+    drop(redis);
     let events = enter(&cluster, "gw-1", query).await;
     kill_first_gateway(&mut cluster);
-    cluster.nodes.get_mut(&host).unwrap().restart().await;
+    let _redis = Redis::start(&cluster, PORT, "", None).await;
     add_rule(&cluster).await;
     for (number, target) in [(1, ROOM), (2, "users/ann"), (3, "users/ann")] {
         store(&cluster, target, number).await;

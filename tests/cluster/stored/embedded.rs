@@ -1,275 +1,262 @@
-//! The embedded message store in a cluster: kills, freezes, rollbacks, limits and moves.
+//! The embedded message store when nodes die, freeze, lose their disks or have damaged files.
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use axum::http::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Cluster, eventually};
-
-const PUSH: &str = "/v1/users/ann/push";
-
-/// Stores a rule for all users, and returns the node with the store.
-async fn open_store(cluster: &Cluster) -> u64 {
-    let (api, rule) = (cluster.gateway("gw-1").api(), json!({ "users": ["*"] }));
-    let put = async || {
-        cluster
-            .http
-            .send(
-                Method::PUT,
-                &api,
-                "/v1/message-rules/inboxes",
-                &[],
-                Some(&rule),
-            )
-            .await
-            .ok()
-    };
-    eventually("the rule is stored", async || {
-        put().await.filter(|answer| answer.status < 300)
-    })
-    .await;
-    read(cluster, "last=0").await;
-    let nodes: Vec<u64> = cluster
-        .nodes
-        .keys()
-        .copied()
-        .filter(|id| file(cluster, *id).exists())
-        .collect();
-    assert_eq!(nodes.len(), 1, "{nodes:?}");
-    nodes[0]
-}
+use super::redis::{open_store, read, store, texts};
+use crate::discovery;
+use crate::harness::{Cluster, eventually};
+use crate::retention::take_snapshots;
 
 fn file(cluster: &Cluster, node: u64) -> PathBuf {
     cluster.data_dir(node).join("messages/store.redb")
 }
 
-async fn push(cluster: &Cluster, api: &str, data: &str) -> Answer {
+fn kill(cluster: &mut Cluster, node: u64) {
+    cluster.nodes.get_mut(&node).unwrap().kill();
+}
+
+/// Messages of `ann`, each with its text as its key.
+struct Inbox {
+    start: String,
+    sent: Vec<(String, String)>,
+}
+
+impl Inbox {
+    async fn open(cluster: &Cluster) -> Self {
+        open_store(cluster).await;
+        Self {
+            start: store(cluster, &cluster.gateway("gw-1").api(), "ann", "start").await,
+            sent: Vec::new(),
+        }
+    }
+
+    async fn add(&mut self, cluster: &Cluster, count: usize) {
+        for _ in 0..count {
+            let text = self.sent.len().to_string();
+            let position = store(cluster, &cluster.gateway("gw-1").api(), "ann", &text).await;
+            self.sent.push((text, position));
+        }
+    }
+
+    /// Asserts that all messages, their positions and their keys are there, without a gap.
+    async fn assert_whole(&self, cluster: &Cluster) {
+        let api = cluster.gateway("gw-1").api();
+        for (text, position) in &self.sent {
+            assert_eq!(&store(cluster, &api, "ann", text).await, position);
+        }
+
+        let page = read(cluster, &api, &format!("since={}&limit=1000", self.start)).await;
+        let messages = page["messages"].as_array().unwrap().iter();
+        let found: Value = messages
+            .map(|it| json!([it["data"], it["position"]]))
+            .collect();
+        assert_eq!(
+            (&found, &page["recovered"]),
+            (&json!(self.sent), &json!(true))
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_is_lost_when_the_leader_dies_or_freezes_or_all_nodes_are_killed() {
+    let mut cluster = Cluster::start_secured(3, 1).await;
+    let mut inbox = Inbox::open(&cluster).await;
+    inbox.add(&cluster, 5).await;
+
+    let leader = cluster.leader().await;
+    kill(&mut cluster, leader);
+    inbox.add(&cluster, 5).await;
+    inbox.assert_whole(&cluster).await;
+    cluster.start_node(leader).await;
+    cluster.wait_ready().await;
+
+    let leader = cluster.leader().await;
+    cluster.node(leader).freeze();
+    inbox.add(&cluster, 5).await;
+    cluster.node(leader).thaw();
+    let latest = read(&cluster, &cluster.node(leader).api(), "last=1").await;
+    assert_eq!(texts(&latest), ["14"]);
+
+    (1..=3).for_each(|node| kill(&mut cluster, node));
+    for node in [3, 2] {
+        cluster.start_node(node).await;
+    }
+    inbox.assert_whole(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_is_lost_when_each_host_loses_its_disk_in_turn() {
+    let mut cluster = Cluster::found(3);
+    discovery::start_all(&mut cluster, 1..=3, 1..=3).await;
+    cluster.start_steady_gateways(1).await;
+    discovery::all_vote(&cluster).await;
+    let mut inbox = Inbox::open(&cluster).await;
+
+    for place in 1..=3 {
+        inbox.add(&cluster, 10).await;
+        // The first new node gets the messages from the log, and the others with a snapshot.
+        if place > 1 {
+            purge_logs(&cluster).await;
+        }
+
+        discovery::lose_volume(&mut cluster, place);
+        inbox.add(&cluster, 10).await;
+        discovery::start(&mut cluster, place, 1..=3).await;
+        discovery::all_vote(&cluster).await;
+    }
+
+    for place in 1..=3 {
+        cluster
+            .transfer_leader(discovery::id(&cluster, place))
+            .await;
+        inbox.assert_whole(&cluster).await;
+    }
+}
+
+/// Removes all entries from the logs of all nodes.
+async fn purge_logs(cluster: &Cluster) {
+    super::maintenance::run(cluster, "messages compact").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_is_acknowledged_only_when_a_majority_has_it_on_disk() {
+    let mut cluster = Cluster::on_failing_disks(3);
+    cluster.start_all(&[], 1).await;
+    Inbox::open(&cluster).await;
+
+    let leader = cluster.leader().await;
+    for follower in (1..=3).filter(|node| *node != leader) {
+        cluster.disk(follower).obey("fsync hold");
+    }
+    let (api, body) = (
+        cluster.node(leader).api(),
+        json!({ "data": "early", "store": true }),
+    );
+    let path = "/v1/users/ann/push?consistency=cached";
+    let answer = cluster.http.post(&api, path, body).await;
+    assert!(
+        answer.status >= 500 && answer.body["position"].is_null(),
+        "{answer:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_was_away_for_long_gets_the_messages_with_a_snapshot() {
+    let mut cluster = Cluster::start_with(3, 1, &["--snapshot-every", "100"]).await;
+    let mut inbox = Inbox::open(&cluster).await;
+    inbox.add(&cluster, 5).await;
+
+    let absent = cluster.follower().await;
+    kill(&mut cluster, absent);
+    inbox.add(&cluster, 100).await;
+    let api = cluster.gateway("gw-1").api();
+    let partly = cluster.verb(&["messages", "compact", "--api", &api]).await;
+    let warning = format!("node {absent} may still have deleted texts");
+    assert!(
+        partly.code != 0 && partly.err.contains(&warning),
+        "{partly:?}"
+    );
+
+    cluster.start_node(absent).await;
+    cluster.wait_ready().await;
+    cluster.transfer_leader(absent).await;
+    inbox.assert_whole(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_file_is_rebuilt_from_the_log_or_else_ends_only_its_node() {
+    let mut cluster = Cluster::start(3, 1).await;
+    let mut inbox = Inbox::open(&cluster).await;
+    inbox.add(&cluster, 20).await;
+    let damage = |cluster: &mut Cluster| {
+        kill(cluster, 1);
+        let length = fs::metadata(file(cluster, 1)).unwrap().len();
+        fs::write(file(cluster, 1), vec![7; length as usize]).unwrap();
+    };
+
+    damage(&mut cluster);
+    cluster.start_node(1).await;
+    cluster.wait_ready().await;
+    cluster.transfer_leader(1).await;
+    inbox.assert_whole(&cluster).await;
+
+    take_snapshots(&cluster).await;
+    damage(&mut cluster);
+    assert_eq!(cluster.nodes.get_mut(&1).unwrap().run_again().await, 1);
+    let log = cluster.node(1).log();
+    assert!(log.contains("replace this node"), "{log}");
+    inbox.add(&cluster, 1).await;
+    inbox.assert_whole(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_node_goes_on_after_a_gap_if_its_log_cannot_restore_its_file() {
+    let mut cluster = Cluster::start(1, 1).await;
+    let mut inbox = Inbox::open(&cluster).await;
+    inbox.add(&cluster, 1).await;
+    purge_logs(&cluster).await;
+    let older = fs::read(file(&cluster, 1)).unwrap();
+    inbox.add(&cluster, 1).await;
+
+    kill(&mut cluster, 1);
+    fs::write(file(&cluster, 1), &older).unwrap();
+    cluster.start_node(1).await;
+    inbox.assert_whole(&cluster).await;
+
+    purge_logs(&cluster).await;
+    kill(&mut cluster, 1);
+    fs::write(file(&cluster, 1), &older).unwrap();
+    cluster.start_node(1).await;
+    let api = cluster.gateway("gw-1").api();
+    store(&cluster, &api, "ann", "new").await;
+    let page = read(&cluster, &api, &format!("since={}", inbox.sent[1].1)).await;
+    assert_eq!(
+        (texts(&page), &page["recovered"]),
+        (vec!["new"], &json!(false))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_without_a_rule_has_no_file_and_an_idle_store_writes_no_entry() {
+    let cluster = Cluster::start(3, 1).await;
+    let api = cluster.gateway("gw-1").api();
     cluster
         .http
-        .post(api, PUSH, json!({ "data": data, "store": true }))
-        .await
-}
+        .post(&api, "/v1/users/ann/push", json!({ "data": 1 }))
+        .await;
+    take_snapshots(&cluster).await;
+    assert!((1..=3).all(|node| !cluster.data_dir(node).join("messages").exists()));
 
-/// Stores a message once, and returns its position.
-async fn store(cluster: &Cluster, api: &str, data: &str) -> String {
-    let (body, key) = (
-        json!({ "data": data, "store": true }),
-        [("idempotency-key", data)],
-    );
-    eventually("the message is stored", async || {
-        let answer = cluster
-            .http
-            .send(Method::POST, api, PUSH, &key, Some(&body))
-            .await
-            .ok()?;
-        answer.body["position"].as_str().map(str::to_owned)
-    })
-    .await
-}
-
-/// Data of the messages on all pages, and whether no page has a gap.
-async fn read(cluster: &Cluster, query: &str) -> (Value, bool) {
-    let (api, mut query) = (cluster.gateway("gw-1").api(), query.to_owned());
-    let (mut data, mut is_complete) = (Vec::new(), true);
-    loop {
-        let path = format!("/v1/users/ann/messages?{query}");
-        let get = async || {
-            cluster
-                .http
-                .try_get(&api, &path)
-                .await
-                .filter(|answer| answer.status == 200)
-        };
-        let page = eventually("the store answers", get).await.body;
-        data.extend(
-            page["messages"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .map(|message| message["data"].clone()),
-        );
-        is_complete &= page["recovered"] == true;
-        if page["more"] != true {
-            return (data.into(), is_complete);
-        }
-        query = format!("since={}", page["position"].as_str().unwrap());
-    }
+    Inbox::open(&cluster).await;
+    let revision = async || cluster.user(&api, "ann").await["revision"].take();
+    let before = revision().await;
+    crate::harness::let_pass(Duration::from_secs(2), "the leader sweeps twice").await;
+    read(&cluster, &api, "last=1").await;
+    assert_eq!((before.is_u64(), revision().await), (true, before));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_store_survives_a_kill_and_a_freeze_without_a_gap_and_shows_a_rollback() {
-    let mut cluster = Cluster::start_secured(3, 1).await;
-    let (node, gateway) = (open_store(&cluster).await, cluster.gateway("gw-1").api());
-    let since = format!("since={}", store(&cluster, &gateway, "first").await);
-    for id in 1..=3 {
-        store(&cluster, &cluster.node(id).api(), &id.to_string()).await;
-    }
-
-    cluster.nodes.get_mut(&node).unwrap().kill();
-    let copy = fs::read(file(&cluster, node)).unwrap();
-    let refusal = async || {
-        Some(push(&cluster, &gateway, "never").await)
-            .filter(|it| it.body["error"]["applied"] == "no")
-    };
-    assert_eq!(eventually("a push is refused", refusal).await.status, 503);
-    cluster.start_node(node).await;
-    assert_eq!(read(&cluster, &since).await, (json!(["1", "2", "3"]), true));
-
-    cluster.node(node).freeze();
-    let path = "/v1/users/ann/messages?last=1";
-    assert_eq!(cluster.http.get(&gateway, path).await.status, 503);
-    cluster.node(node).thaw();
-    store(&cluster, &gateway, "lost").await;
-    assert_eq!(
-        read(&cluster, &since).await,
-        (json!(["1", "2", "3", "lost"]), true)
-    );
-
-    cluster.nodes.get_mut(&node).unwrap().kill();
-    fs::write(file(&cluster, node), copy).unwrap();
-    cluster.start_node(node).await;
-    assert_eq!(
-        read(&cluster, &since).await,
-        (json!(["1", "2", "3"]), false)
-    );
-    let eras = async || {
-        cluster
-            .metric(&cluster.node(node).api(), "switchboard_store_eras_total")
-            .await
-    };
-    eventually("the era is counted", async || {
-        (eras().await == 1.0).then_some(())
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_file_that_is_overwritten_in_place_shows_a_gap_although_all_processes_have_restarted() {
-    let mut cluster = Cluster::start(1, 1).await;
+async fn a_full_store_says_what_to_set() {
+    let cluster = Cluster::start_with(1, 1, &["--message-store-max-size", "64KiB"]).await;
     open_store(&cluster).await;
     let api = cluster.gateway("gw-1").api();
-    let since = format!("since={}", store(&cluster, &api, "kept").await);
-    cluster.node(1).freeze();
-    let copy = fs::read(file(&cluster, 1)).unwrap();
-    cluster.node(1).thaw();
-    store(&cluster, &api, "lost").await;
+    let large = json!({ "data": "x".repeat(20_000), "store": true });
 
-    for (copy, wanted) in [
-        (None, (json!(["lost"]), true)),
-        (Some(copy), (json!([]), false)),
-    ] {
-        cluster.gateways.get_mut("gw-1").unwrap().kill();
-        cluster.nodes.get_mut(&1).unwrap().kill();
-        if let Some(copy) = copy {
-            fs::write(file(&cluster, 1), copy).unwrap();
-        }
-        cluster.start_node(1).await;
-        cluster.start_gateway("gw-1").await;
-        assert_eq!(read(&cluster, &since).await, wanted);
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_gap_of_a_rollback_without_a_trace_comes_when_its_only_witness_returns() {
-    let mut cluster = Cluster::start(1, 1).await;
-    open_store(&cluster).await;
-    let gateway = cluster.gateway("gw-1").api();
-    let since = format!("since={}", store(&cluster, &gateway, "kept").await);
-    cluster.node(1).freeze();
-    let copy = fs::read(file(&cluster, 1)).unwrap();
-    cluster.node(1).thaw();
-    let lost = store(&cluster, &gateway, "lost").await;
-
-    cluster.gateway("gw-1").freeze();
-    cluster.nodes.get_mut(&1).unwrap().kill();
-    fs::write(file(&cluster, 1), copy).unwrap();
-    let files = fs::read_dir(file(&cluster, 1).parent().unwrap())
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
-    files
-        .filter(|path| path.to_string_lossy().contains("/receipt-"))
-        .for_each(|path| fs::remove_file(path).unwrap());
-    cluster.start_node(1).await;
-    let new = store(&cluster, &cluster.node(1).api(), "new").await;
-    let offset = |position: &str| position.split_once('-').unwrap().0.to_owned();
-    assert!(
-        offset(&new) == offset(&lost) && new != lost,
-        "{new} after {lost}"
-    );
-
-    cluster.gateway("gw-1").thaw();
-    assert_eq!(read(&cluster, &since).await, (json!(["new"]), false));
-    assert!(!read(&cluster, &format!("since={lost}")).await.1);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_store_and_a_process_with_another_engine_say_what_to_set() {
-    let mut cluster = Cluster::start_with(1, 1, &["--message-store-max-size", "64KiB"]).await;
-    open_store(&cluster).await;
-    let (api, large) = (cluster.gateway("gw-1").api(), "x".repeat(20_000));
-    let refusal =
-        async || Some(push(&cluster, &api, &large).await).filter(|answer| answer.status >= 500);
+    let push = async || {
+        cluster
+            .http
+            .post(&api, "/v1/users/ann/push", large.clone())
+            .await
+    };
+    let refusal = async || Some(push().await).filter(|answer| answer.status >= 500);
     let refused = eventually("the store is full", refusal)
         .await
         .body
         .to_string();
     assert!(refused.contains("--message-store-max-size"), "{refused}");
-    assert_eq!(
-        read(&cluster, "last=10").await.0.as_array().unwrap().len(),
-        3
-    );
-
-    let unused = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("redis://:hush@{}", unused.local_addr().unwrap());
-    cluster
-        .start_gateway_with("gw-2", &["--message-store", &url])
-        .await;
-    cluster.wait_ready().await;
-    let refused = push(&cluster, &cluster.gateway("gw-2").api(), "a").await;
-    assert!(
-        refused.status == 503
-            && refused
-                .body
-                .to_string()
-                .contains("--message-store embedded"),
-        "{}",
-        refused.body
-    );
-    assert!(!cluster.gateway("gw-2").log().contains("hush"));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_that_is_chosen_again_does_not_look_continuous() {
-    let mut cluster = Cluster::start(1, 1).await;
-    open_store(&cluster).await;
-    let api = cluster.gateway("gw-1").api();
-    let since = format!("since={}", store(&cluster, &api, "a").await);
-    let unused = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    cluster.nodes.get_mut(&1).unwrap().kill();
-    cluster
-        .start_node_with(
-            1,
-            &[
-                "--message-store",
-                &format!("redis://{}", unused.local_addr().unwrap()),
-            ],
-        )
-        .await;
-    eventually("the cluster uses Redis", async || {
-        let answer = cluster
-            .http
-            .try_get(&api, "/v1/users/ann/messages?last=0")
-            .await?;
-        answer
-            .body
-            .to_string()
-            .contains("keeps its messages in Redis")
-            .then_some(())
-    })
-    .await;
-    cluster.nodes.get_mut(&1).unwrap().kill();
-    cluster.start_node(1).await;
-    assert_eq!(read(&cluster, &since).await, (json!([]), false));
+    assert_eq!(texts(&read(&cluster, &api, "last=10").await).len(), 3);
 }

@@ -1,11 +1,11 @@
-//! A Redis that evicts keys doubles no push, and the log warns of its policy.
+//! A Redis that evicts keys doubles no push.
 
 use futures_util::future::join_all;
 use serde_json::json;
 
 use super::clients::connect;
 use super::redis::{PORT, Redis, open_store, store};
-use crate::harness::{Cluster, eventually};
+use crate::harness::Cluster;
 
 /// Fills the server twice over, and repeats a push whose record is gone by then.
 async fn repeat_after_eviction(policy: &str) {
@@ -54,13 +54,6 @@ async fn repeat_after_eviction(policy: &str) {
         may_repeat || (copies, &again) == (1, &first),
         "{policy}: {copies} copies, at {first} and {again}"
     );
-    for process in [cluster.node(1), cluster.gateway("gw-1")] {
-        let warns = |line: &str| line.contains("maxmemory-policy") && line.contains(policy);
-        eventually("the log warns", async || {
-            process.log().lines().any(warns).then_some(())
-        })
-        .await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,9 +2,9 @@
 
 mod clients;
 mod embedded;
+mod engines;
 mod eviction;
 mod failover;
-mod interrupted_moves;
 pub mod maintenance;
 mod pushes;
 pub mod redis;

@@ -72,12 +72,15 @@ impl Redis {
         Some(redis)
     }
 
-    /// Variable that makes a process use the address as this user.
+    /// URL of the address for this user.
+    pub fn url(&self, user: &str) -> String {
+        format!("redis://{user}:hush@{}:{PORT}", self.ip)
+    }
+
+    /// Variable that makes a process use that URL, also if the server keeps nothing on disk.
     pub fn setting(&self, user: &str) -> (String, String) {
-        (
-            "SWITCHBOARD_MESSAGE_STORE".to_owned(),
-            format!("redis://{user}:hush@{}:{PORT}", self.ip),
-        )
+        let url = format!("{}?accept_loss=true", self.url(user));
+        ("SWITCHBOARD_MESSAGE_STORE".to_owned(), url)
     }
 
     async fn try_send<T: FromRedisValue>(&self, words: &[&[u8]]) -> RedisResult<T> {

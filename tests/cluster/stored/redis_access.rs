@@ -150,7 +150,7 @@ async fn sentinels_with_tls_and_their_own_users_lead_through_a_failover() {
     sentinel.wait_for("INFO", "slaves=1").await;
     let url = |password: &str, rest: &str| {
         format!(
-            "rediss+sentinel://sender:{password}@{ip}:{}/main/2?sentinel_username=finder&{rest}",
+            "rediss+sentinel://sender:{password}@{ip}:{}/main/2?sentinel_username=finder&accept_loss=true&{rest}",
             PORT + 2
         )
     };
@@ -281,7 +281,7 @@ async fn a_unix_socket_works_and_the_units_allow_it() {
     use_store(
         &mut cluster,
         format!(
-            "unix://{}/socket?db=2&user=sender&pass=hush",
+            "unix://{}/socket?db=2&user=sender&pass=hush&accept_loss=true",
             redis.folder.display()
         ),
     );

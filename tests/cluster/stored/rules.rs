@@ -215,9 +215,16 @@ async fn refused_requests_name_their_cause() {
         "no message rule all",
     );
     assert_refused(
-        &send(&cluster, Method::PUT, &api, STORE, json!({ "node": 2 })).await,
-        404,
-        "node 2 is no member",
+        &send(
+            &cluster,
+            Method::PUT,
+            &api,
+            STORE,
+            json!({ "engine": "redis" }),
+        )
+        .await,
+        409,
+        "no URL of Redis",
     );
     assert_eq!(
         get(&cluster, &api, STORE).await,
@@ -309,67 +316,6 @@ async fn streams_outlast_their_rule_and_a_restore_but_not_their_app() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_store_stays_with_its_node_until_that_is_removed_or_an_admin_moves_it() {
-    let mut cluster = Cluster::start(3, 0).await;
-    cluster.join(4, "learner").await;
-    cluster.wait_ready().await;
-    let api = cluster.node(1).api();
-    put(&cluster, &api, RULE, for_all()).await;
-    // On a busy machine the learner may look silent just then, so unit tests check the order.
-    let chosen = get(&cluster, &api, &format!("{STORE}?consistency=cached")).await;
-    assert!(chosen["node"].is_u64(), "{chosen}");
-    let moved = cluster
-        .verb(&["messages", "store", "--node", "4", "--api", &api])
-        .await;
-    assert_eq!(
-        moved.out.trim(),
-        "messages are stored on directory node 4",
-        "{moved:?}"
-    );
-
-    cluster.nodes.remove(&4).unwrap().kill();
-    cluster.transfer_leader(cluster.follower().await).await;
-    put(&cluster, &api, "/v1/message-rules/other", for_all()).await;
-    assert_eq!(get(&cluster, &api, STORE).await["node"], 4);
-    cluster.remove(4).await;
-    let is_moved = async || {
-        get(&cluster, &api, STORE).await["node"]
-            .as_u64()
-            .filter(|node| *node < 4)
-    };
-    eventually("another node has the store", is_moved).await;
-    cluster.check().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_engine_follows_the_setting_of_the_leader() {
-    let mut cluster = Cluster::start(1, 0).await;
-    let api = cluster.node(1).api();
-    put(&cluster, &api, RULE, for_all()).await;
-    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let redis = format!("redis://{}", silent.local_addr().unwrap());
-    for (setting, store, status_of_move) in [
-        (&*redis, json!({ "engine": "redis", "node": null }), 409),
-        ("embedded", json!({ "engine": "embedded", "node": 1 }), 200),
-    ] {
-        cluster.nodes.get_mut(&1).unwrap().kill();
-        cluster
-            .start_node_with(1, &["--message-store", setting])
-            .await;
-        eventually("the engine changes", async || {
-            (place_of_store(&cluster, &api).await == store).then_some(())
-        })
-        .await;
-        assert_eq!(
-            send(&cluster, Method::PUT, &api, STORE, json!({ "node": 1 }))
-                .await
-                .status,
-            status_of_move
-        );
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_command_line_manages_rules_and_the_audit_log_names_the_changes() {
     let cluster = Cluster::start_secured(1, 0).await;
     let api = cluster.node(1).api();
@@ -401,7 +347,7 @@ async fn the_command_line_manages_rules_and_the_audit_log_names_the_changes() {
         run("messages rules list -o json").await.json()["rules"],
         json!([rule])
     );
-    assert_eq!(run("messages store --node 1").await.code, 0);
+    assert_eq!(run("messages store --engine embedded").await.code, 0);
     assert_eq!(run("messages rules remove a/ü").await.code, 0);
     let audit = get(&cluster, &api, "/v1/audit").await;
     let entries = audit["entries"].as_array().unwrap().iter().take(3);
@@ -412,7 +358,7 @@ async fn the_command_line_manages_rules_and_the_audit_log_names_the_changes() {
         entries,
         json!([
             ["rule.remove", "a/ü"],
-            ["store.move", "1"],
+            ["store.engine", "embedded"],
             ["rule.set", "a/ü"]
         ])
     );

@@ -50,73 +50,46 @@ async fn assert_commands_show(cluster: &Cluster, api: &str, state: &str, texts: 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_learns_that_the_node_of_the_store_is_down_also_without_a_majority() {
+async fn a_reader_learns_that_the_store_is_ready_with_a_majority_and_unavailable_without() {
     let mut cluster = Cluster::start_secured(3, 1).await;
     let api = cluster.gateway("gw-1").api();
     open_store(&cluster).await;
     let reader = cluster.create_key("reader", &["read"]).await;
     let admin = std::mem::replace(&mut cluster.http, reader);
     let ready = report(&cluster, &api, "ready").await;
-    let node = ready["node"].as_u64().unwrap();
     assert!(
         ready["bytes"].is_u64() && ready["bytes_max"] == 1 << 30 && ready["in_use"] == true,
         "{ready}"
     );
-    assert_commands_show(
-        &cluster,
-        &api,
-        "ready",
-        &[&format!("node {node}"), ": ready", "of 1.0 GiB used"],
-    )
+
+    let first = cluster.leader().await;
+    cluster.nodes.get_mut(&first).unwrap().kill();
+    eventually("a push is stored", async || {
+        try_store(&admin, &api, "ann", "kept").await
+    })
     .await;
+    assert_commands_show(&cluster, &api, "ready", &[": ready", "of 1.0 GiB used"]).await;
 
-    cluster.nodes.get_mut(&node).unwrap().kill();
-    let remedy = format!("start node {node}");
-    assert!(shown(&cluster, &api, "unavailable").await.contains(&remedy));
-    let other = cluster.follower().await;
-    assert!(
-        shown(&cluster, &cluster.node(other).api(), "unavailable")
-            .await
-            .contains(&remedy)
-    );
-    assert_commands_show(&cluster, &api, "unavailable", &[": unavailable", &remedy]).await;
-    assert_eq!(try_store(&admin, &api, "ann", "refused").await, None);
-    let pushes = cluster
-        .http
-        .get(&cluster.node(other).api(), "/v1/cluster/pushes")
-        .await
-        .body;
-    let outage = &pushes["outages"][0];
-    assert!(
-        outage["cause"] == "message_store" && outage["process"] == "gateway gw-1",
-        "{pushes}"
-    );
-
-    cluster.nodes.get_mut(&other).unwrap().kill();
-    let last = cluster.node(6 - node - other).api();
+    let second = cluster.leader().await;
+    cluster.nodes.get_mut(&second).unwrap().kill();
+    let last = cluster.node(6 - first - second).api();
     for command in [&["status"][..], &["messages", "store"]] {
         let output = cluster.verb(&[command, &["--api", &last]].concat()).await;
         assert!(
-            output.code == 4
-                && output
-                    .out
-                    .contains(&format!("store on node {node}: unavailable")),
+            output.code == 4 && output.out.contains("message store: unavailable"),
             "{output:?}"
         );
     }
-    let json = cluster
-        .verb(&["status", "--api", &last, "-o", "json"])
-        .await
-        .json();
-    assert!(
-        json["has_quorum"] == false && json["message_store"]["node"] == node,
-        "{json}"
-    );
+    assert_eq!(try_store(&admin, &last, "ann", "refused").await, None);
+    let series = "switchboard_store_state{state=\"unavailable\"}";
+    eventually(series, async || {
+        (cluster.metric(&last, series).await == 1.0).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_is_full_from_a_refusal_until_it_has_room_and_a_wrong_engine_shows_without_pushes()
-{
+async fn a_store_is_full_from_a_refusal_until_it_has_room() {
     let mut cluster = Cluster::start_with(1, 1, &["--message-store-max-size", "64KiB"]).await;
     let api = cluster.gateway("gw-1").api();
     open_store(&cluster).await;
@@ -147,25 +120,15 @@ async fn a_store_is_full_from_a_refusal_until_it_has_room_and_a_wrong_engine_sho
         .unwrap();
     shown(&cluster, &api, "ready").await;
 
-    let unused = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("redis://:hush@{}", unused.local_addr().unwrap());
-    cluster
-        .start_gateway_with("gw-2", &["--message-store", &url])
-        .await;
-    let wrong = cluster.gateway("gw-2").api();
-    let message = shown(&cluster, &wrong, "unavailable").await;
-    assert!(
-        message.contains("--message-store embedded") && !message.contains("start node"),
-        "{message}"
-    );
-
+    cluster.start_gateway("gw-2").await;
+    cluster.wait_ready().await;
     cluster
         .http
         .send(Method::DELETE, &api, "/v1/message-rules/all", &[], None)
         .await
         .unwrap();
     let is_idle =
-        async || (cluster.metric(&wrong, "switchboard_store_state").await == 0.0).then_some(());
+        async || (cluster.metric(&api, "switchboard_store_state").await == 0.0).then_some(());
     eventually("a store without rules raises nothing", is_idle).await;
     assert_eq!(report(&cluster, &api, "ready").await["in_use"], false);
 

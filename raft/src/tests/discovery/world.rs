@@ -207,7 +207,7 @@ impl World {
         self.volumes.remove(&place);
         let volume = self.volume(place);
         let cluster_id = 1 << 40 | self.next_number();
-        crate::write_seed(&volume, "test", cluster_id, 1 << 30, backup).unwrap();
+        crate::write_seed(&volume, &[], "test", cluster_id, 1 << 30, backup).unwrap();
         self.cluster_id = None;
         self.terms = BTreeSet::new();
         self.voters = BTreeSet::new();

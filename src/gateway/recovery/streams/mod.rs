@@ -8,7 +8,6 @@ mod reads;
 mod segment;
 
 use std::ops::ControlFlow::{self, Break, Continue};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,10 +15,9 @@ use futures_util::future::join_all;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Stream, StreamKind, scope};
 use switchboard_push::storage::message::stream_of;
-use switchboard_push::storage::store::{MessageStore, Pause};
+use switchboard_push::storage::store::{MessageStore, STORE_TIMEOUT};
 use switchboard_push::view::View;
 use switchboard_runtime::random;
-use switchboard_wire::store_link::FirstAppend;
 use switchboard_wire::stored::Position;
 use tokio::time::sleep;
 
@@ -34,11 +32,8 @@ use reads::{NoAnswer, Reads};
 use segment::RecoveredMessage;
 
 /// Longest delay of a `welcome` or a subscription for the start of a stream. After it, the stream
-/// begins with a gap.
-const OPEN_WITHIN: Duration = Duration::from_secs(1);
-
-/// Interval in that delay between two looks for a pause of the store.
-const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// begins with a gap. The delay outlasts the election of a leader.
+const OPEN_WITHIN: Duration = STORE_TIMEOUT;
 
 /// Wait of an early message for its predecessor, which another sender is routing.
 const EARLY_GRACE: Duration = Duration::from_millis(20);
@@ -116,12 +111,7 @@ impl StoredStreams {
         }
     }
 
-    async fn place(
-        &self,
-        stream: Option<Stream>,
-        start: Start,
-        mut deadline: Deadline,
-    ) -> CursorPlace {
+    async fn place(&self, stream: Option<Stream>, start: Start, deadline: Deadline) -> CursorPlace {
         let last = match start {
             Start::Since(position) => return CursorPlace::At(position),
             Start::Invalid => {
@@ -146,45 +136,10 @@ impl StoredStreams {
         };
         let Some(stream) = stream else { return unknown };
 
-        let mut bounds = pin!(self.reads.bounds(&stream, last));
-        loop {
-            match self.reads.pause() {
-                Some(Pause {
-                    stopped: Some(stopped),
-                }) => return CursorPlace::Awaited { stopped, last },
-                // The end of a move takes a moment.
-                Some(_) => deadline = Deadline::after(OPEN_WITHIN),
-                None => {}
-            }
-
-            let is_last = deadline.has_passed();
-            match Deadline::after(PAUSE_CHECK_INTERVAL)
-                .limit(&mut bounds)
-                .await
-            {
-                Ok(bounds) => {
-                    return bounds.map_or(unknown, |bounds| CursorPlace::At(bounds.start));
-                }
-                Err(_) if is_last => return unknown,
-                Err(_) => {}
-            }
+        match deadline.limit(self.reads.bounds(&stream, last)).await {
+            Ok(Ok(bounds)) => CursorPlace::At(bounds.start),
+            _ => unknown,
         }
-    }
-
-    /// Start of a stream that a client has begun during a restart of the store. The bounds come
-    /// first: a stream without a new message afterwards had none at their time.
-    async fn awaited_start(
-        &self,
-        stream: Stream,
-        stopped: u64,
-        last: u32,
-    ) -> Result<CheckResult, NoAnswer> {
-        let start = self.reads.bounds(&stream, last).await?.start;
-        Ok(match self.reads.first_append(stream, stopped).await? {
-            FirstAppend::After(first) if first.offset < start.offset => CheckResult::Start(first),
-            FirstAppend::After(_) | FirstAppend::None => CheckResult::Start(start),
-            FirstAppend::Unknown => CheckResult::Gap(start),
-        })
     }
 
     /// Whether a client has the stream with this name. Its rights were checked when it subscribed.
@@ -235,9 +190,6 @@ impl StoredStreams {
                 return Ok(CheckResult::Gap(
                     self.reads.bounds(&stream, last).await?.start,
                 ));
-            }
-            CursorPlace::Awaited { stopped, last } => {
-                return self.awaited_start(stream, stopped, last).await;
             }
         };
 

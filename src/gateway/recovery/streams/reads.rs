@@ -11,13 +11,12 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::Shared;
 use switchboard_directory::Stream;
-use switchboard_push::storage::store::{MessageStore, Pause};
+use switchboard_push::storage::store::MessageStore;
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::random::Hashing;
 use switchboard_runtime::task_set::TaskSet;
-use switchboard_wire::store_link::FirstAppend;
 use switchboard_wire::stored::{Page, Position, Read, ReadFrom};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -156,29 +155,6 @@ impl Reads {
             .or_insert_with(begin)
             .clone();
         read.await.map_err(|_| NoAnswer)
-    }
-
-    pub(super) fn pause(&self) -> Option<Pause> {
-        self.shared.store.pause()
-    }
-
-    /// First message of a stream after a planned stop of the store.
-    pub(super) async fn first_append(
-        &self,
-        stream: Stream,
-        stopped: u64,
-    ) -> Result<FirstAppend, NoAnswer> {
-        let shared = Arc::clone(&self.shared);
-        let (answer, answered) = oneshot::channel();
-        self.tasks.run(async move {
-            let _permit = shared.permits.acquire().await;
-            if let Ok(first) = shared.store.first_append(stream, stopped).await {
-                // The client may have left.
-                let _ = answer.send(first);
-            }
-        });
-
-        answered.await.map_err(|_| NoAnswer)
     }
 
     /// Reads the messages of an inbox after an offset.

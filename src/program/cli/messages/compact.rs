@@ -1,4 +1,4 @@
-//! `switchboard messages compact`: a new file for the embedded store.
+//! `switchboard messages compact`: new files for the embedded store.
 
 use bytes::Bytes;
 use bytesize::ByteSize;
@@ -21,7 +21,7 @@ pub(super) async fn run(api: &ApiOptions) -> Result<(), CommandError> {
     let before = ByteSize(file_bytes_before);
     let after = ByteSize(file_bytes);
     let sentence = format!(
-        "the file of the message store had {before}, and has {after} without deleted messages"
+        "no node has deleted messages any more; the largest file had {before}, and has {after}"
     );
 
     if api.output.is_text() {

@@ -4,7 +4,6 @@ mod compact;
 mod largest;
 mod restore;
 mod rules;
-mod save;
 mod store;
 mod streams;
 
@@ -19,7 +18,6 @@ const EXAMPLES: &str = r#"Examples:
   switchboard messages streams --by-app
   switchboard messages rules
   switchboard messages rules set rooms --topics 'room:*' --count 100 --age 1h
-  switchboard messages save monday.messages
   switchboard messages restore monday.messages
   switchboard messages store
   switchboard messages compact"#;
@@ -43,16 +41,14 @@ enum MessagesVerb {
     Streams(Box<largest::StreamsArgs>),
     /// List, set or remove the rules that name users and topics with stored messages
     Rules(Box<rules::RulesArgs>),
-    /// Save all messages of the embedded store to a file, or to standard output
-    Save(Box<save::SaveMessagesArgs>),
-    /// Add the messages of a backup to the embedded store of a running cluster
+    /// Add a backup of messages, as releases up to 0.6.0 wrote them, to a running cluster
     ///
     /// Newer messages stay, and a repetition changes nothing. The apps and their rules must exist.
     /// Messages that were deleted after the backup come back.
     Restore(Box<restore::RestoreMessagesArgs>),
-    /// Show the message store, or move it to another directory node
+    /// Show the message store, or change its engine
     Store(Box<store::StoreArgs>),
-    /// Rewrite the file of the embedded store: it shrinks, and has no deleted or expired text
+    /// Erase deleted and expired texts from the embedded store and the log of every node
     Compact(Box<ApiOptions>),
 }
 
@@ -63,7 +59,6 @@ pub(super) async fn run(args: &MessagesArgs) -> Result<(), CommandError> {
         MessagesVerb::Delete(args) => streams::delete(args).await,
         MessagesVerb::Streams(args) => largest::run(args).await,
         MessagesVerb::Rules(args) => rules::run(args).await,
-        MessagesVerb::Save(args) => save::run(args).await,
         MessagesVerb::Restore(args) => restore::run(args).await,
         MessagesVerb::Store(args) => store::run(args).await,
         MessagesVerb::Compact(api) => compact::run(api).await,

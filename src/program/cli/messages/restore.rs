@@ -28,7 +28,7 @@ const RESTORED_WITHIN: Duration = Duration::from_secs(120);
 /// Arguments of `messages restore`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct RestoreMessagesArgs {
-    /// Path of a backup from `messages save`, or - for standard input
+    /// Path of a backup of messages, or - for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -93,7 +93,7 @@ fn open(
         _ if is_stdio(path) => Ok(Box::new(stdin()?)),
         Ok(pipe) if !path.is_dir() => Ok(Box::new(pipe)),
         other => {
-            paths::check_backup(path, "messages")?;
+            paths::check_backup(path)?;
             Ok(Box::new(other.map_err(|error| unusable(error.into()))?))
         }
     }

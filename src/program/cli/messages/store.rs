@@ -1,35 +1,59 @@
-//! `switchboard messages store`: place, state and room of the message store.
+//! `switchboard messages store`: engine, state and room of the message store.
+
+use std::time::Duration;
 
 use axum::http::Method;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use switchboard_wire::http::{
-    MessageStoreBody, MessageStoreDetails, MessageStoreMoved, MessageStoreReport, StoreEngine,
+    MessageStoreBody, MessageStoreDetails, MessageStoreReport, StoreEngine,
 };
 
-use crate::cli::http::{ApiClient, COPY_WITHIN};
-use crate::cli::name_kind::NameKind;
-use crate::cli::{ApiOptions, CommandError, Exit, members, print, store_state};
+use crate::cli::http::ApiClient;
+use crate::cli::{ApiOptions, CommandError, Exit, print, store_state};
 
 const PATH: &str = "/v1/message-store";
+
+/// Time limit for a change of the engine. A process waits 20 s for the leader.
+const CHANGE_WITHIN: Duration = Duration::from_secs(25);
 
 /// Arguments of `messages store`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct StoreArgs {
-    /// Move the embedded store to the node with this id, host name or peer address, with its
-    /// messages and positions
-    #[arg(long, value_name = "ID", add = NameKind::Node)]
-    node: Option<String>,
+    /// Begin an empty store with this engine. For redis, all processes need --message-store first
+    #[arg(long, value_name = "ENGINE", ignore_case = true)]
+    engine: Option<EngineName>,
+    /// Give up the messages of the present store, which do not move
+    #[arg(long, requires = "engine")]
+    accept_loss: bool,
     #[command(flatten)]
     api: ApiOptions,
 }
 
-/// Shows or moves the store.
-pub(super) async fn run(StoreArgs { node, api }: &StoreArgs) -> Result<(), CommandError> {
-    let client = ApiClient::new(api)?;
-    match node {
-        Some(name) => move_to(members::id_of(name, api).await?, &client, api).await,
-        None => show(&client, api).await,
-    }
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum EngineName {
+    Embedded,
+    Redis,
+}
+
+/// Shows the store, or changes its engine.
+pub(super) async fn run(args: &StoreArgs) -> Result<(), CommandError> {
+    let client = ApiClient::new(&args.api)?;
+    let engine = match args.engine {
+        None => return show(&client, &args.api).await,
+        Some(EngineName::Embedded) => StoreEngine::Embedded,
+        Some(EngineName::Redis) => StoreEngine::Redis,
+    };
+
+    let accept_loss = args.accept_loss;
+    change(
+        &MessageStoreBody {
+            engine,
+            accept_loss,
+        },
+        &client,
+        &args.api,
+    )
+    .await
 }
 
 /// Shows the store. The exit code says whether its place is known, whatever its state.
@@ -38,7 +62,7 @@ async fn show(client: &ApiClient, api: &ApiOptions) -> Result<(), CommandError> 
 
     match answer.parse::<MessageStoreReport>("messages store") {
         Ok(report) if api.output.is_text() => {
-            print::sentence(&sentence(&report.place))?;
+            print::sentence(sentence(&report.place))?;
             store_state::show_after("state", &report)
         }
         Ok(report) => api.output.value(&report),
@@ -53,37 +77,28 @@ async fn show(client: &ApiClient, api: &ApiOptions) -> Result<(), CommandError> 
     }
 }
 
-fn sentence(place: &MessageStoreDetails) -> String {
-    match place {
-        MessageStoreDetails {
-            engine: Some(StoreEngine::Redis),
-            ..
-        } => String::from("messages are stored in Redis"),
-        MessageStoreDetails {
-            node: Some(node), ..
-        } => format!("messages are stored on directory node {node}"),
-        MessageStoreDetails { .. } => {
-            String::from("there is no message store yet; the first rule chooses one")
-        }
+fn sentence(place: &MessageStoreDetails) -> &'static str {
+    match place.engine {
+        Some(StoreEngine::Redis) => "messages are stored in Redis",
+        Some(StoreEngine::Embedded) => "messages are stored on every directory node",
+        None => "there is no message store yet; the first rule chooses one",
     }
 }
 
-async fn move_to(node: u64, client: &ApiClient, api: &ApiOptions) -> Result<(), CommandError> {
-    let body =
-        serde_json::to_vec(&MessageStoreBody { node }).expect("a body of ours has a JSON form");
+async fn change(
+    body: &MessageStoreBody,
+    client: &ApiClient,
+    api: &ApiOptions,
+) -> Result<(), CommandError> {
+    let body = serde_json::to_vec(body).expect("a body of ours has a JSON form");
     let answer = client
-        .send(Method::PUT, PATH, body.into(), None, COPY_WITHIN)
+        .send(Method::PUT, PATH, body.into(), None, CHANGE_WITHIN)
         .await?;
     api.output.body(&answer.body)?;
 
-    let MessageStoreMoved { node, message, .. } = answer.parse("messages store")?;
+    let place = answer.parse("messages store")?;
     if api.output.is_text() {
-        print::sentence(&format!("messages are stored on directory node {node}"))?;
-        if let Some(loss) = &message {
-            print::sentence(loss)?;
-        }
+        print::sentence(sentence(&place))?;
     }
-
-    store_state::warn_if_full(client, answer.url()).await;
     Ok(())
 }

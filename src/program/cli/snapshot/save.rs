@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use switchboard_client::apis::AnswerStream;
-use switchboard_node::offline;
+use switchboard_node::offline::{self, VerifiedBackup};
 use switchboard_runtime::net::http::without_secrets;
 use switchboard_wire::http::{Cluster, MessageStoreDetails, StoreEngine};
 
@@ -51,8 +51,14 @@ pub(super) async fn run(args: &SnapshotSaveArgs) -> Result<(), CommandError> {
     let client = ApiClient::new(&args.api)?;
 
     let (from, stream) = open(&client, args.stale).await?;
-    let ((revision, cluster_id), bytes) =
-        destination.download(&from, stream, offline::verify).await?;
+    let (
+        VerifiedBackup {
+            revision,
+            cluster_id,
+            has_messages,
+        },
+        bytes,
+    ) = destination.download(&from, stream, offline::verify).await?;
     if args.stale {
         print::note(&format!(
             "switchboard: warning: this is the state of {from}, which no majority has confirmed"
@@ -70,7 +76,7 @@ pub(super) async fn run(args: &SnapshotSaveArgs) -> Result<(), CommandError> {
     destination.report(&facts, &summary, args.api.output)?;
 
     // Otherwise stderr has the summary for a program.
-    if args.api.output.is_text() || !is_stdio(&args.file) {
+    if !has_messages && (args.api.output.is_text() || !is_stdio(&args.file)) {
         note_messages(&client).await;
     }
     Ok(())
@@ -85,7 +91,9 @@ async fn note_messages(client: &ApiClient) {
     let store = answer.and_then(|answer| answer.parse::<MessageStoreDetails>("snapshot save").ok());
 
     let remedy = match store.and_then(|store| store.engine) {
-        Some(StoreEngine::Embedded) => "`switchboard messages save FILE` saves them",
+        Some(StoreEngine::Embedded) => {
+            "until all nodes are upgraded, `switchboard messages save` of release 0.6.0 saves them"
+        }
         Some(StoreEngine::Redis) => "the backups of Redis have them",
         None => return,
     };

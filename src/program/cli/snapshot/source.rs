@@ -27,7 +27,7 @@ impl Source {
         }
 
         let file = newest_in(path)?.unwrap_or_else(|| path.to_owned());
-        paths::check_backup(&file, "snapshot")?;
+        paths::check_backup(&file)?;
 
         let name = file.display().to_string();
         let opened = File::open(&file)

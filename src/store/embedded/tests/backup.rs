@@ -1,38 +1,40 @@
-//! Exports, imports, the file of a backup, and the store of a stopped node.
+//! Backups of messages: their file, and their import.
 
-use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 
 use switchboard_directory::{Retention, Stream};
 use switchboard_push::storage::backup::{BackupEncoder, BackupError, BackupReader, SavedStream};
 use switchboard_push::storage::store::MessageStore;
 use switchboard_test_support::golden;
-use switchboard_wire::store_backup::{
-    Export, ExportCursor, ExportPage, Import, ImportCounts, StreamPart,
-};
+use switchboard_wire::store_backup::{Import, ImportCounts, StreamPart};
 use switchboard_wire::store_link::{StoreOperation, StoreOutcome};
-use switchboard_wire::stored::{Entry, Link, Page, Position};
+use switchboard_wire::stored::{Entry, Link, Page, Position, ReadFrom};
 
-use super::StoreNode;
-use crate::embedded::file::StoreFile;
-use crate::embedded::folder::NAME;
-use crate::embedded::{StoppedStore, StoppedStoreError};
-use crate::suite::{Fixture, WIDE, append, bodies, read_all, stream, wait_until_up};
+use super::{StoreNode, fixture};
+use crate::suite::{Fixture, WIDE, append, bodies, read, read_all, stream, wait_until_up};
 
 type Parts = Vec<(Arc<str>, StreamPart)>;
 
-/// All pages of a generation. `between` runs after each of them.
-async fn export(store: &dyn MessageStore, generation: u32, between: impl AsyncFn()) -> Vec<Parts> {
-    let mut pages = Vec::new();
-    let mut next = Some(ExportCursor::default());
-    while let Some(from) = next {
-        let page = store.export(Export { generation, from }).await.unwrap();
-        pages.push(page.parts);
-        next = page.next;
-        between().await;
+/// Frames of a backup of these streams.
+async fn export(store: &dyn MessageStore, streams: &[&Stream]) -> Vec<Parts> {
+    let mut frames = Vec::new();
+    for stream in streams {
+        let Page {
+            head, mut entries, ..
+        } = read_all(store, stream).await;
+        while let Some(last) = entries.last().filter(|last| last.link.position != head) {
+            let rest = ReadFrom::After(last.link.position.offset);
+            entries.extend(read(store, stream, rest).await.entries);
+        }
+        entries.reverse();
+        for entries in entries.chunks(3).map(<[Entry]>::to_vec) {
+            frames.push(vec![(
+                Arc::clone(&stream.key),
+                StreamPart { head, entries },
+            )]);
+        }
     }
-    pages
+    frames
 }
 
 /// Imports pages. Returns the numbers of restored, present and expired messages, and of those
@@ -88,7 +90,7 @@ async fn a_restore_shows_a_gap_exactly_where_messages_may_be_missing() {
     let idle = stream("a:idle");
     let start = append(node.store(), &room, "0 1 2").await[0].position;
     let of_idle = append(node.store(), &idle, "0 1").await[0].position;
-    let pages = export(node.store(), 0, async || {}).await;
+    let pages = export(node.store(), &[&room, &idle]).await;
     append(node.store(), &room, "3").await;
     assert_eq!(import(node.store(), &pages, WIDE).await, [0, 5, 0, 0]);
     node.store().delete(idle.clone()).await.unwrap();
@@ -173,7 +175,7 @@ async fn a_restore_keeps_the_newest_messages_that_limits_and_room_allow() {
         .map(|number| number.to_string().repeat(300_000))
         .collect();
     append(node.store(), &room, &words.join(" ")).await;
-    let mut pages = export(node.store(), 0, async || {}).await;
+    let mut pages = export(node.store(), &[&room]).await;
     let oldest_digit =
         async |node: &StoreNode| read_all(node.store(), &room).await.entries[0].body[0] - b'0';
     for (limits, kept) in [
@@ -218,87 +220,6 @@ async fn a_restore_keeps_the_newest_messages_that_limits_and_room_allow() {
     }
 }
 
-#[tokio::test]
-async fn pages_are_bounded_and_have_each_message_of_their_generation_once_while_streams_grow() {
-    let node = StoreNode::running().await;
-    let store = node.store();
-    let long = stream("g1/a:long");
-    let large = "x".repeat((4 << 20) - 7000);
-    append(
-        store,
-        &long,
-        &(0..1200)
-            .map(|number| number.to_string())
-            .collect::<Vec<_>>()
-            .join(" "),
-    )
-    .await;
-    for key in ["a:other", "g10/a:other", "g2/a:other"] {
-        append(store, &stream(key), "other").await;
-    }
-    append(store, &stream("g1/f:large"), &format!("small {large}")).await;
-    let pages = export(store, 1, async || drop(append(store, &long, "late").await)).await;
-    let sizes: Vec<Vec<usize>> = pages
-        .iter()
-        .map(|page| page.iter().map(|(_, it)| it.entries.len()).collect())
-        .collect();
-    assert_eq!(sizes, [[1044], [156], [1], [1]]);
-    let saved = pages
-        .iter()
-        .flatten()
-        .flat_map(|(_, part)| &part.entries)
-        .map(|entry| entry.body.clone());
-    assert!(
-        saved.eq((0..1200)
-            .rev()
-            .map(|number| number.to_string())
-            .chain([large, "small".into()]))
-    );
-    assert_eq!(import(store, &pages[2..], WIDE).await, [2, 0, 0, 0]);
-}
-
-#[tokio::test]
-async fn the_store_of_a_killed_node_is_read_unchanged_and_copied_without_an_era() {
-    let mut node = StoreNode::running().await;
-    let scratch = tempfile::tempdir().unwrap();
-    for key in ["a:old", "g10/a:room", "g9/a:old"] {
-        append(node.store(), &stream(key), "0 1").await;
-    }
-    let refused = StoppedStore::open(&node.file()).unwrap_err();
-    assert!(matches!(refused, StoppedStoreError::InUse(_)));
-    assert!(refused.to_string().contains("a node uses this file"));
-
-    // A copy of an open file needs a repair, like the file of a killed node.
-    let killed = scratch.path().join("store.left-1-0-2");
-    let bytes = fs::read(node.file()).unwrap();
-    fs::write(&killed, &bytes).unwrap();
-    node.stop().await;
-    for (dir, name, is_current) in [
-        (scratch.path(), "of-copy", false),
-        (node.dir.path(), "of-original", true),
-    ] {
-        let stopped = StoppedStore::open(&StoppedStore::find(dir).unwrap()).unwrap();
-        let ExportPage { parts, next } = stopped.page(ExportCursor::default()).unwrap();
-        assert_eq!(
-            (parts.len(), &*parts[0].0, parts[0].1.entries.len(), next),
-            (1, "a:room", 2, None)
-        );
-        assert_eq!(
-            stopped.copy_to(&scratch.path().join(name)).unwrap(),
-            is_current
-        );
-        assert_eq!(
-            StoreFile::open(&scratch.path().join(name))
-                .unwrap()
-                .new_eras,
-            u64::from(!is_current)
-        );
-    }
-    assert!(fs::read(&killed).unwrap() == bytes);
-    fs::write(scratch.path().join(NAME), &bytes[..5000]).unwrap();
-    assert!(StoppedStore::open(&StoppedStore::find(scratch.path()).unwrap()).is_err());
-}
-
 fn sample_part() -> StreamPart {
     let link = Link {
         position: Position {
@@ -315,12 +236,6 @@ fn sample_part() -> StreamPart {
             body: "a".into(),
         }],
     }
-}
-
-fn fixture(name: &str) -> std::path::PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../tests/golden")
-        .join(name)
 }
 
 #[test]
@@ -376,35 +291,19 @@ fn golden_backup_of_format_1_is_read_and_every_change_of_it_is_refused() {
 
 #[test]
 fn golden_frames_of_backups() {
-    let from = ExportCursor {
-        key: "a:room".into(),
-        offset: 5,
-    };
-    let operations = [
-        StoreOperation::Export(Export {
-            generation: 2,
-            from: from.clone(),
-        }),
-        StoreOperation::Import(vec![Import {
-            stream: stream("a:room"),
-            part: sample_part(),
-        }]),
-    ];
-    golden::check_messages(&fixture("store-backup-request-14.hex"), &operations);
+    let operations = [StoreOperation::Import(vec![Import {
+        stream: stream("a:room"),
+        part: sample_part(),
+    }])];
+    golden::check_messages(&fixture("store-backup-request-16.hex"), &operations);
     let room_error = Some("full".into());
-    let outcomes = [
-        StoreOutcome::Exported(ExportPage {
-            parts: vec![("a:room".into(), sample_part())],
-            next: Some(from),
-        }),
-        StoreOutcome::Imported(ImportCounts {
-            restored: 1,
-            present: 2,
-            expired: 3,
-            conflicting: 4,
-            without_room: 5,
-            room_error,
-        }),
-    ];
-    golden::check_messages(&fixture("store-backup-response-14.hex"), &outcomes);
+    let outcomes = [StoreOutcome::Imported(ImportCounts {
+        restored: 1,
+        present: 2,
+        expired: 3,
+        conflicting: 4,
+        without_room: 5,
+        room_error,
+    })];
+    golden::check_messages(&fixture("store-backup-response-16.hex"), &outcomes);
 }

@@ -7,6 +7,7 @@ use switchboard_directory::{
     AppRules, MessageRule, MessageRules, Retention, RuleChange, StoreChoice, Stream, StreamKind,
     StreamName, scope,
 };
+use switchboard_wire::store_link::DiskSpace;
 use switchboard_wire::stored::{Append, Link, Page, ReadFrom, StoreError};
 use switchboard_wire::survey::{AppSize, SurveyQuery};
 use tempfile::TempDir;
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::embedded::file::StoreFile;
 use crate::embedded::review::{ConfirmedRules, PLAN_EVERY};
-use crate::embedded::room::{DiskSpace, Room};
+use crate::embedded::room::Room;
 use crate::embedded::streams::StreamWriter;
 use crate::embedded::survey::survey;
 use crate::suite::{WIDE, message, request};
@@ -133,7 +134,7 @@ impl Bench {
         let room = self.room;
         let now_ms = self.now_ms;
         let mut result = None;
-        let written = self.file.write(|records| {
+        let written = self.file.write(0, |records| {
             result = Some(work(&mut StreamWriter {
                 records,
                 room,

@@ -1,42 +1,45 @@
 //! The file without its thread, at times that the tests choose.
 
+use super::{fixture, golden_file};
 use std::fs;
-use std::path::{Path, PathBuf};
 
 use redb::ReadableTableMetadata;
 use switchboard_directory::{Retention, Stream};
 use switchboard_test_support::golden;
-use switchboard_wire::store_link::Checkpoint;
+use switchboard_wire::store_link::DiskSpace;
 use switchboard_wire::stored::{Page, ReadFrom};
 
+use crate::embedded::copy::StoreCopy;
 use crate::embedded::error::FileError;
-use crate::embedded::file::StoreFile;
-use crate::embedded::folder::{DAMAGED, NAME};
-use crate::embedded::receipt;
+use crate::embedded::file::{DAMAGED, NAME, StoreFile};
+use crate::embedded::ledger::Ledger;
 use crate::embedded::records::{FORMAT, FORMAT_KEY, encode};
-use crate::embedded::room::{DiskSpace, Room};
+use crate::embedded::room::Room;
+use crate::embedded::single_copy::SingleCopy;
 use crate::embedded::streams::{StreamWriter, read_only};
+use crate::embedded::writes::Write;
 use crate::suite::{WIDE, bodies, keyed, message, request, stream};
 
 const START_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: u64 = 3600 * 1000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
+const ROOM: Room = Room {
+    size_max: u64::MAX,
+    disk: DiskSpace {
+        free: u64::MAX,
+        reserve: 0,
+    },
+    bytes_before: 0,
+};
+
 /// Runs one transaction, some time after the start.
 fn after<T>(file: &mut StoreFile, ms: u64, work: impl FnOnce(&mut StreamWriter<'_>) -> T) -> T {
-    let room = Room {
-        size_max: u64::MAX,
-        disk: DiskSpace {
-            free: u64::MAX,
-            reserve: 0,
-        },
-        bytes_before: 0,
-    };
     let mut result = None;
-    let written = file.write(|records| {
+    let written = file.write(0, |records| {
         result = Some(work(&mut StreamWriter {
             records,
-            room,
+            room: ROOM,
             now_ms: START_MS + ms,
         }));
         Ok(())
@@ -136,6 +139,7 @@ fn a_stream_at_its_limits_reuses_the_space_of_the_file() {
                 assert!(writer.append(&append).unwrap().is_ok());
             }
         });
+        file.sync().unwrap();
     }
     assert!(
         (200_000..210_000).contains(&file.state.bytes),
@@ -144,117 +148,6 @@ fn a_stream_at_its_limits_reuses_the_space_of_the_file() {
     );
     let length = fs::metadata(dir.path().join(NAME)).unwrap().len();
     assert!(length < 2_000_000, "{length}");
-}
-
-#[test]
-fn only_a_mark_that_the_file_lacks_begins_an_era_and_only_once() {
-    let dir = tempfile::tempdir().unwrap();
-    let open = || StoreFile::open(dir.path()).unwrap();
-    let first = open().checkpoint();
-    let later = Checkpoint {
-        commit: first.commit + 1,
-        ..first
-    };
-    let stranger = Checkpoint {
-        incarnation: !first.incarnation,
-        commit: 1,
-    };
-    let era_after = |checkpoints: &[Checkpoint]| {
-        let mut file = open();
-        for checkpoint in checkpoints {
-            file.compare(*checkpoint);
-        }
-        after(&mut file, 0, |_| ());
-        file.state.era
-    };
-    assert_eq!(era_after(&[first]), 0);
-    assert_eq!(era_after(&[later, stranger]), 1);
-    assert_eq!(
-        era_after(&[first, later, stranger]),
-        1,
-        "late witnesses of the same loss"
-    );
-    assert_eq!(
-        era_after(&[Checkpoint {
-            incarnation: first.incarnation ^ 1,
-            commit: 1
-        }]),
-        2
-    );
-}
-
-#[test]
-fn a_copy_of_the_file_begins_an_era_without_a_witness() {
-    let dir = tempfile::tempdir().unwrap();
-    let other = tempfile::tempdir().unwrap();
-    let mut file = StoreFile::open(dir.path()).unwrap();
-    // Clocks of file systems are coarse.
-    let Some(created_ns) = &mut file.state.created_ns else {
-        return;
-    };
-    *created_ns -= 1;
-    after(&mut file, 0, |_| ());
-    drop(file);
-    fs::copy(dir.path().join(NAME), other.path().join(NAME)).unwrap();
-    for _ in 0..2 {
-        assert_eq!(StoreFile::open(other.path()).unwrap().state.era, 1);
-    }
-}
-
-pub(super) fn receipts(dir: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(dir)
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
-    paths
-        .filter(|path| {
-            path.file_name()
-                .unwrap()
-                .to_string_lossy()
-                .starts_with(receipt::PREFIX)
-        })
-        .collect()
-}
-
-#[test]
-fn a_file_that_is_overwritten_in_place_begins_an_era_without_a_witness() {
-    let dir = tempfile::tempdir().unwrap();
-    let open = || StoreFile::open(dir.path()).unwrap();
-    let path = dir.path().join(NAME);
-    let mut file = open();
-    let copy = fs::read(&path).unwrap();
-    after(&mut file, 0, |_| ());
-    drop(file);
-    assert_eq!(open().state.era, 0, "a restart");
-    fs::write(&path, copy).unwrap();
-    for _ in 0..2 {
-        assert_eq!((open().state.era, receipts(dir.path()).len()), (1, 1));
-    }
-}
-
-/// Receipts of other releases must stay readable. A change needs a new number in the name.
-#[test]
-fn golden_receipts_of_format_1_are_read_and_written() {
-    let dir = tempfile::tempdir().unwrap();
-    let open = || StoreFile::open(dir.path()).unwrap();
-    let has_creation_times = open().state.created_ns.is_some();
-    // A receipt may lag. The last number is its creation time, or 0 if that is unknown.
-    for (end, eras) in [("0-0", 0), ("1-0", 0), ("a-0", 1), ("1-1f", 1)] {
-        let file = open();
-        let era = file.state.era;
-        let incarnation = file.checkpoint().incarnation;
-        drop(file);
-        let start = format!("receipt-1-{incarnation:x}");
-        let written = receipts(dir.path()).remove(0);
-        let created = written
-            .to_str()
-            .unwrap()
-            .split_once(&format!("/{start}-1-"))
-            .unwrap()
-            .1;
-        assert_eq!(created != "0", has_creation_times);
-        fs::rename(&written, dir.path().join(format!("{start}-{end}"))).unwrap();
-        assert_eq!(open().state.era, era + eras, "{end}");
-    }
 }
 
 #[test]
@@ -271,7 +164,7 @@ fn a_file_of_a_later_format_is_left_alone() {
     for _ in 0..2 {
         assert!(matches!(
             StoreFile::open(dir.path()),
-            Err(FileError::LaterFormat(2))
+            Err(FileError::Format(3))
         ));
     }
     assert!(!dir.path().join(DAMAGED).exists());
@@ -287,46 +180,109 @@ fn packed(bytes: &[u8]) -> Vec<u8> {
     )
 }
 
-fn unpacked(bytes: &[u8]) -> Vec<u8> {
-    let runs: Vec<(usize, u8)> = postcard::from_bytes(bytes).unwrap();
-    runs.into_iter()
-        .flat_map(|(length, byte)| vec![byte; length])
-        .collect()
-}
-
-/// The fixture is a whole file, so it also covers the format of redb. Its tags are random, so it is
-/// written only once.
+/// The fixtures are whole files, so they also cover the format of redb. Their tags are random, so
+/// each is written only once.
 #[test]
-fn the_golden_file_of_format_1_opens() {
-    let fixture =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/message-store-1.hex");
-    let dir = tempfile::tempdir().unwrap();
+fn the_golden_files_of_all_formats_open() {
     let room = stream("room");
-    if !fixture.exists() {
+    let newest = fixture(&format!("message-store-{FORMAT}.hex"));
+    if !newest.exists() {
+        let dir = tempfile::tempdir().unwrap();
         let mut file = StoreFile::open(dir.path()).unwrap();
-        file.state.created_ns = None;
         for append in [keyed(&room, "a", "k", 9), message(&room, "b")] {
             after(&mut file, 0, |writer| {
                 writer.append(&append).unwrap().unwrap()
             });
         }
+        file.state.revision = 300;
+        file.state.cluster_id = 7;
+        file.sync().unwrap();
         drop(file);
-        golden::check(&fixture, &packed(&fs::read(dir.path().join(NAME)).unwrap()));
+        golden::check(&newest, &packed(&fs::read(dir.path().join(NAME)).unwrap()));
     }
-    fs::write(dir.path().join(NAME), unpacked(&golden::read(&fixture))).unwrap();
+
+    for format in 1..=FORMAT {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(NAME);
+        fs::write(&path, golden_file(format)).unwrap();
+        let mut file = match format {
+            1 => SingleCopy::open(&path).unwrap().convert().unwrap(),
+            _ => StoreFile::open(dir.path()).unwrap(),
+        };
+        if format == FORMAT {
+            let copy = StoreCopy::of(&file).unwrap().next_part().unwrap().unwrap();
+            golden::check(&fixture("message-store-copy-1.hex"), &copy);
+        }
+
+        let page = read(&mut file, 1, &room);
+        assert_eq!(
+            (page.oldest.offset, bodies(&page), page.entries[1].at_ms),
+            (START_MS * 1000, vec!["a", "b"], START_MS)
+        );
+        assert_eq!(page.head, page.entries[1].link.position);
+        let repeated = after(&mut file, 1, |writer| {
+            writer.append(&keyed(&room, "a", "k", 9)).unwrap()
+        });
+        assert_eq!(repeated, Ok(page.entries[0].link));
+        assert_eq!((sweep(&mut file, 9 * DAY_MS), file.state.bytes), (2, 0));
+    }
+}
+
+#[test]
+fn golden_writes_in_the_log() {
+    let all = [
+        Write::Put {
+            key: b"a",
+            value: b"bc",
+        },
+        Write::Remove { key: b"d" },
+        Write::RemoveMessages { key: b"e" },
+        Write::Counters {
+            era: 2,
+            streams: 300,
+        },
+        Write::Padding { bytes: 3 },
+    ];
+    let mut writes = Vec::new();
+    for write in all {
+        write.append_to(&mut writes);
+    }
+
+    golden::check(&fixture("message-store-writes-14.hex"), &writes);
+    assert_eq!(Write::all_in(&writes).unwrap(), all);
+    assert!(Write::all_in(&writes[..writes.len() - 1]).is_err());
+}
+
+#[test]
+fn an_abort_leaves_the_ledger_and_the_state_as_they_were() {
+    let dir = tempfile::tempdir().unwrap();
     let mut file = StoreFile::open(dir.path()).unwrap();
-    let page = read(&mut file, 1, &room);
-    assert_eq!(
-        (page.oldest.offset, bodies(&page), page.entries[1].at_ms),
-        (START_MS * 1000, vec!["a", "b"], START_MS)
-    );
-    assert_eq!(
-        (page.head, file.state.checkpoints.len()),
-        (page.entries[1].link.position, 2)
-    );
-    let repeated = after(&mut file, 1, |writer| {
-        writer.append(&keyed(&room, "a", "k", 9)).unwrap()
+    after(&mut file, 0, |writer| {
+        writer
+            .append(&message(&stream("a:old"), "a"))
+            .unwrap()
+            .unwrap()
     });
-    assert_eq!(repeated, Ok(page.entries[0].link));
-    assert_eq!((sweep(&mut file, 9 * DAY_MS), file.state.bytes), (2, 0));
+    let state = file.state.clone();
+
+    let prepared = file.prepare(|records| {
+        let mut writer = StreamWriter {
+            records,
+            room: ROOM,
+            now_ms: START_MS,
+        };
+        for name in ["a:old", "a:new", "b:new", "a:old"] {
+            writer.append(&message(&stream(name), "b"))?.unwrap();
+        }
+        Ok(())
+    });
+    file.abort(prepared.unwrap()).unwrap();
+
+    let sizes =
+        |ledger: &Ledger| Vec::from_iter(ledger.apps().map(|it| (it.app.to_string(), it.bytes)));
+    assert_eq!(
+        sizes(&file.ledger),
+        sizes(&Ledger::of(&file.snapshot().unwrap()).unwrap())
+    );
+    assert_eq!(file.state, state);
 }

@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use switchboard_test_support::golden::check_messages;
-use switchboard_wire::store_copy::{CopyPiece, CopyRequest, CopyState};
+use switchboard_wire::http::MessageStoreCompacted;
 use switchboard_wire::store_link::{
-    Checkpoint, FirstAppend, StoreOperation, StoreOutcome, StoreRequest, StoreResponse,
+    DiskSpace, FirstAppend, SingleCopyPage, StoreOperation, StoreOutcome, StoreRequest,
+    StoreResponse,
 };
 use switchboard_wire::stored::{Append, Entry, Link, Page, Position, ReadFrom, StoreError, Usage};
 use switchboard_wire::survey::{StreamSize, Survey, SurveyQuery};
@@ -16,22 +17,15 @@ use crate::suite::{keyed, message, request, stream};
 fn golden_frames_of_reads_and_deletions() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden");
     let room = stream("room");
-    let checkpoint = Checkpoint {
-        incarnation: u64::MAX,
-        commit: 300,
-    };
+
     let operations = [
         StoreOperation::Check,
         StoreOperation::Read(request(&room, ReadFrom::After(5))),
         StoreOperation::Read(request(&room, ReadFrom::Last(6))),
         StoreOperation::Delete(room),
     ];
-    let requests = operations.map(|operation| StoreRequest {
-        id: 1,
-        seen: Some(checkpoint),
-        operation,
-    });
-    check_messages(&golden.join("store-request-13.hex"), &requests);
+    let requests = operations.map(|operation| StoreRequest::new(1, operation));
+    check_messages(&golden.join("store-request-16.hex"), &requests);
 
     let link = Link {
         position: Position {
@@ -61,11 +55,8 @@ fn golden_frames_of_reads_and_deletions() {
         Err(StoreError::Unavailable("a".into())),
         Err(StoreError::Unknown("b".into())),
     ];
-    let responses = results.map(|result| StoreResponse {
-        id: 1,
-        result: result.map(|outcome| (outcome, checkpoint)),
-    });
-    check_messages(&golden.join("store-response-13.hex"), &responses);
+    let responses = results.map(|result| StoreResponse::new(1, result));
+    check_messages(&golden.join("store-response-16.hex"), &responses);
 }
 
 #[test]
@@ -123,82 +114,40 @@ fn golden_frames_of_the_usage() {
 }
 
 #[test]
-fn golden_frames_of_moves_and_pauses() {
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden");
-    let records = vec![("a".into(), Some("b".into())), ("c".into(), None)];
-    let copies = [
-        CopyRequest::Report,
-        CopyRequest::Begin { id: 7, to: Some(2) },
-        CopyRequest::TakeBack { from: 2 },
-        CopyRequest::Offer {
-            id: 7,
-            from: 1,
-            bytes: 300,
-        },
-        CopyRequest::Piece(CopyPiece {
-            id: 7,
-            number: 3,
-            records,
-            is_last: true,
-        }),
-    ];
+fn golden_frames_between_nodes() {
     let first = StoreOperation::FirstAppend {
         key: "room".into(),
         after: 9,
     };
-    let operations = copies.map(StoreOperation::Copy).into_iter().chain([first]);
-    let requests: Vec<_> = operations
-        .map(|operation| StoreRequest {
-            id: 1,
-            seen: None,
-            operation,
-        })
-        .collect();
-    check_messages(&golden.join("store-move-request-14.hex"), &requests);
-
-    let states = [
-        CopyState::Idle,
-        CopyState::Running {
-            id: 7,
-            to: None,
-            bytes: 300,
-        },
-        CopyState::Failed {
-            id: 7,
-            why: "w".into(),
-            is_of_target: true,
-        },
-        CopyState::Compacted {
-            id: 7,
-            bytes_before: 5,
-            bytes_after: 4,
-        },
-        CopyState::HandedOver {
-            to: 2,
-            generation: 3,
-        },
+    let sizes = MessageStoreCompacted {
+        file_bytes_before: 300,
+        file_bytes: 4,
+    };
+    let page = SingleCopyPage {
+        writes: "w".into(),
+        is_last: true,
+    };
+    let exchanges = [
+        (first, StoreOutcome::FirstAppend(FirstAppend::Unknown)),
+        (
+            StoreOperation::Disk,
+            StoreOutcome::Disk(DiskSpace {
+                free: 300,
+                reserve: 4,
+            }),
+        ),
+        (
+            StoreOperation::ReadSingleCopy { after: "k".into() },
+            StoreOutcome::SingleCopy(page),
+        ),
+        (
+            StoreOperation::Pad { age_ms: 300 },
+            StoreOutcome::Padded(true),
+        ),
+        (
+            StoreOperation::Erase { id: 7 },
+            StoreOutcome::Erased(Some(sizes)),
+        ),
     ];
-    let firsts = [
-        FirstAppend::None,
-        FirstAppend::After(Position { offset: 5, tag: 6 }),
-        FirstAppend::Unknown,
-    ];
-    let outcomes = states
-        .map(StoreOutcome::Copy)
-        .into_iter()
-        .chain(firsts.map(StoreOutcome::FirstAppend));
-    let results = outcomes.map(|outcome| {
-        Ok((
-            outcome,
-            Checkpoint {
-                incarnation: 0,
-                commit: 0,
-            },
-        ))
-    });
-    let results = results.chain([Err(StoreError::Paused("p".into()))]);
-    let responses: Vec<_> = results
-        .map(|result| StoreResponse { id: 1, result })
-        .collect();
-    check_messages(&golden.join("store-move-response-14.hex"), &responses);
+    check_messages(&super::fixture("store-nodes-16.hex"), &exchanges);
 }

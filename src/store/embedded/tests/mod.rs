@@ -4,69 +4,71 @@ mod backup;
 mod bench;
 mod file;
 mod frames;
-mod moves;
+mod memory_log;
+mod replication;
 mod reviews;
 mod shares;
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, ready};
 use switchboard_directory::StoreChoice;
 use switchboard_peer::links::{Identity, IncomingLink, Routes, greet};
 use switchboard_push::storage::store::MessageStore;
-use switchboard_push::view::FreshnessError;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::Listener;
+use switchboard_test_support::golden;
 use switchboard_wire::peer::{Hello, Purpose};
-use switchboard_wire::store_copy::PlannedStop;
-use switchboard_wire::store_link::StoreOperation;
 use switchboard_wire::stored::{ReadFrom, StoreError};
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::error::LookupError;
-use super::folder::{DAMAGED, NAME};
+use super::connection::Connections;
+use super::file::{DAMAGED, NAME};
 use super::placement::Placement;
 use super::*;
 use crate::suite::{
-    Fixture, append, bodies, message, read_all, request, run_suite, stream, try_append, wait_until,
-    wait_until_up,
+    Fixture, append, bodies, keyed, message, read_all, request, run_suite, stream, try_append,
+    wait_until, wait_until_up,
 };
-
-const RESERVE: u64 = 1 << 20;
+use memory_log::{Entries, MemoryLog, RESERVE};
 
 /// Directory that all processes of a test see at once.
 #[derive(Debug, Default)]
 struct Members {
-    /// Node with the store, less 1.
-    place: AtomicU64,
-    addresses: Lock<Vec<String>>,
+    log: Arc<Lock<Entries>>,
+    addresses: Lock<BTreeMap<u64, String>>,
 }
 
 impl Placement for Members {
     fn choice(&self) -> Option<StoreChoice> {
-        Some(StoreChoice::new(
-            self.place.load(Ordering::SeqCst) + 1,
-            false,
-        ))
+        Some(StoreChoice::new(self.log.lock().leader + 1, false))
     }
 
-    fn confirm(&self) -> BoxFuture<'_, Result<(), FreshnessError>> {
-        Box::pin(ready(Ok(())))
+    fn addresses(&self) -> BoxFuture<'_, Option<BTreeMap<u64, String>>> {
+        Box::pin(ready(Some(self.addresses.lock().clone())))
     }
+}
 
-    fn address(&self, node: u64) -> BoxFuture<'_, Result<String, LookupError>> {
-        Box::pin(ready(Ok(self.addresses.lock()[node as usize - 1].clone())))
-    }
+fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../tests/golden")
+        .join(name)
+}
 
-    fn planned_stop(&self) -> BoxFuture<'_, Option<PlannedStop>> {
-        Box::pin(ready(None))
-    }
+/// Bytes of the golden file of a format. Its fixture has each run of equal bytes as its length and
+/// its byte.
+fn golden_file(format: u32) -> Vec<u8> {
+    let packed = golden::read(&fixture(&format!("message-store-{format}.hex")));
+    let runs: Vec<(usize, u8)> = postcard::from_bytes(&packed).unwrap();
+    runs.into_iter()
+        .flat_map(|(length, byte)| vec![byte; length])
+        .collect()
 }
 
 /// Behaviour of the node towards new and open streams.
@@ -84,7 +86,7 @@ struct StoreNode {
     id: u64,
     members: Arc<Members>,
     /// Task of the host.
-    hosting: JoinSet<()>,
+    hosting: JoinSet<FileError>,
     size_max: u64,
     free: Arc<AtomicU64>,
     /// Held to stall the store's thread.
@@ -92,7 +94,6 @@ struct StoreNode {
     copy: Vec<u8>,
     _tasks: JoinSet<()>,
     dir: TempDir,
-    former: TempDir,
 }
 
 async fn accept(listener: Listener, state: watch::Receiver<NodeState>) {
@@ -139,25 +140,31 @@ fn dialing() -> (Routes, Hello) {
     )
 }
 
-fn client(members: &Arc<Members>, local: Option<Arc<Host>>) -> EmbeddedClient {
-    let (routes, hello) = dialing();
-    EmbeddedClient::new(Arc::clone(members) as _, routes, hello, local)
-}
-
 impl StoreNode {
-    /// Starts the next node of a cluster.
+    /// Starts the next node of a cluster. The first one begins an empty store.
     async fn join(members: Arc<Members>) -> Self {
+        let node = Self::beside(members).await;
+        if node.id == 1 {
+            node.host().replicate(StoreChoice::NOBODY).await.unwrap();
+        }
+        node
+    }
+
+    async fn beside(members: Arc<Members>) -> Self {
         let listener = Listener::bind("127.0.0.1:0").await.unwrap();
+        let id = members.addresses.lock().len() as u64 + 1;
         members
             .addresses
             .lock()
-            .push(listener.address().to_string());
-        let id = members.addresses.lock().len() as u64;
+            .insert(id, listener.address().to_string());
+        members.log.lock().nodes = id;
+
+        let (routes, hello) = dialing();
         let state = watch::Sender::new(NodeState::Stopped);
         let mut tasks = JoinSet::new();
         tasks.spawn(accept(listener, state.subscribe()));
         let mut node = Self {
-            client: client(&members, None),
+            client: EmbeddedClient::new(Arc::clone(&members) as _, routes, hello, None),
             state,
             id,
             members,
@@ -168,7 +175,6 @@ impl StoreNode {
             copy: Vec::new(),
             _tasks: tasks,
             dir: tempfile::tempdir().unwrap(),
-            former: tempfile::tempdir().unwrap(),
         };
         node.resume().await;
         node
@@ -189,6 +195,37 @@ impl StoreNode {
             panic!("the node is down")
         };
         host
+    }
+
+    /// Starts a host that knows no entry.
+    fn start_host(&mut self) {
+        let (engine, queue) = Engine::new(EngineSettings {
+            node: self.id,
+            dir: self.dir.path().into(),
+            size_max: self.size_max,
+            process: "".into(),
+        });
+        let log = Arc::new(MemoryLog {
+            node: self.id,
+            entries: Arc::clone(&self.members.log),
+            free: Arc::clone(&self.free),
+            disk: Arc::clone(&self.disk),
+        });
+        let (routes, hello) = dialing();
+        let nodes = Connections::new(routes, hello, Arc::clone(&self.members) as _);
+
+        let host = Arc::new(Host::beside(engine, log, nodes));
+        let name = ["node 1", "node 2"][self.id as usize - 1];
+        self.state
+            .send_replace(NodeState::Running(Arc::clone(&host), name));
+        self.hosting.spawn(async move { host.run(queue).await });
+    }
+
+    /// Restarts after a snapshot, so that the log can't make up for a change of the file.
+    async fn restart_without_log(&mut self, change: impl FnOnce(&mut Self)) {
+        self.host().engine.sync().await.unwrap();
+        self.members.log.lock().purge();
+        self.restart(change).await;
     }
 
     async fn restart(&mut self, change: impl FnOnce(&mut Self)) {
@@ -212,7 +249,12 @@ impl Fixture for StoreNode {
     async fn stop(&mut self) {
         self.state.send_replace(NodeState::Stopped);
         self.hosting.shutdown().await;
-        // The thread drops its settings after the file.
+        self.members
+            .log
+            .lock()
+            .engines
+            .retain(|(id, _)| *id != self.id);
+        // The thread drops its log after the file.
         wait_until("the file is closed", async || {
             Arc::strong_count(&self.disk) == 1
         })
@@ -220,57 +262,22 @@ impl Fixture for StoreNode {
     }
 
     async fn resume(&mut self) {
-        let free = Arc::clone(&self.free);
-        let disk = Arc::clone(&self.disk);
-        let disk = Box::new(move || {
-            drop(disk.lock());
-            DiskSpace {
-                free: free.load(Ordering::Relaxed),
-                reserve: RESERVE,
-            }
-        });
-        let settings = EngineSettings {
-            dir: self.dir.path().into(),
-            former_dir: self.former.path().join("messages"),
-            size_max: self.size_max,
-            disk,
-            rules: Box::new(|| None),
-            process: "".into(),
-        };
-        let (routes, hello) = dialing();
-        let host = Arc::new(Host::placed(
-            self.id,
-            Engine::new(settings),
-            Arc::clone(&self.members) as _,
-            routes,
-            hello,
-        ));
-        self.hosting.spawn(Arc::clone(&host).run());
-        self.state.send_replace(NodeState::Running(
-            host,
-            ["node 1", "node 2"][self.id as usize - 1],
-        ));
+        self.start_host();
+        self.members.log.lock().attach(self.id, &self.host().engine);
     }
 
     async fn save_copy(&mut self) {
-        self.restart(|node| node.copy = fs::read(node.file()).unwrap())
+        self.restart_without_log(|node| node.copy = fs::read(node.file()).unwrap())
             .await;
     }
 
-    /// Leaves no trace, like a disk snapshot: only the checkpoints of the client show the rollback.
     async fn roll_back(&mut self) {
-        self.restart(|node| {
-            fs::write(node.file(), &node.copy).unwrap();
-            file::receipts(node.dir.path())
-                .iter()
-                .try_for_each(fs::remove_file)
-                .unwrap();
-        })
-        .await;
+        self.restart_without_log(|node| fs::write(node.file(), &node.copy).unwrap())
+            .await;
     }
 
     async fn flush(&mut self) {
-        self.restart(|node| fs::remove_file(node.file()).unwrap())
+        self.restart_without_log(|node| fs::remove_file(node.file()).unwrap())
             .await;
     }
 
@@ -282,24 +289,7 @@ impl Fixture for StoreNode {
 run_suite!(StoreNode);
 
 #[tokio::test]
-async fn an_idle_process_reports_a_rollback_to_a_node_that_has_no_witness_of_its_own() {
-    let mut node = StoreNode::running().await;
-    let room = stream("room");
-    let kept = append(node.store(), &room, "a").await[0].position;
-    node.save_copy().await;
-    wait_until_up(node.store()).await;
-    append(node.store(), &room, "lost").await;
-    node.roll_back().await;
-    let own = client(&node.members, Some(node.host()));
-    wait_until_up(&own).await;
-    wait_until("the head jumps", async || {
-        read_all(&own, &room).await.head != kept
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn a_damaged_file_is_set_aside_and_shows_as_a_gap() {
+async fn a_single_node_sets_a_damaged_file_aside_and_shows_a_gap() {
     let mut node = StoreNode::running().await;
     let room = stream("room");
     let flip = |bytes: &mut Vec<u8>| {
@@ -317,7 +307,7 @@ async fn a_damaged_file_is_set_aside_and_shows_as_a_gap() {
     ];
     for damage in damages {
         let lost = append(node.store(), &room, "precious").await[0].position;
-        node.restart(|node| {
+        node.restart_without_log(|node| {
             node.copy = fs::read(node.file()).unwrap();
             damage(&mut node.copy);
             fs::write(node.file(), &node.copy).unwrap();
@@ -331,24 +321,6 @@ async fn a_damaged_file_is_set_aside_and_shows_as_a_gap() {
         );
         fs::remove_file(node.dir.path().join(DAMAGED)).unwrap();
     }
-}
-
-#[tokio::test]
-async fn a_file_that_can_not_be_opened_is_named_and_tried_again() {
-    let mut node = StoreNode::running().await;
-    node.restart(|node| {
-        fs::remove_file(node.file())
-            .and_then(|()| fs::create_dir(node.file()))
-            .unwrap()
-    })
-    .await;
-    wait_until("the error names the file", async || {
-        let refused = try_append(node.store(), message(&stream("room"), "a")).await;
-        matches!(refused, Err(StoreError::Unavailable(why)) if why.contains("can't use its file"))
-    })
-    .await;
-    fs::remove_dir(node.file()).unwrap();
-    wait_until_up(node.store()).await;
 }
 
 #[tokio::test]
@@ -387,24 +359,21 @@ async fn the_store_is_full_before_the_log_needs_its_reserve() {
 }
 
 #[tokio::test]
-async fn callers_of_a_frozen_node_learn_of_it_once_and_then_fail_at_once() {
-    let node = StoreNode::running().await;
+async fn only_keyed_messages_for_a_frozen_leader_go_to_its_successor() {
+    let one = StoreNode::running().await;
+    let _two = StoreNode::join(Arc::clone(&one.members)).await;
     let room = stream("room");
-    let running = node.state.send_replace(NodeState::Frozen);
-    let send = || try_append(node.store(), message(&room, "a"));
-    let failures = join_all((0..50).map(|_| send())).await;
+    one.state.send_replace(NodeState::Frozen);
+
+    let sent =
+        [message(&room, "a"), keyed(&room, "b", "k", 1)].map(|it| try_append(one.store(), it));
+    let (results, ()) =
+        tokio::join!(biased; join_all(sent), async { one.members.log.lock().leader = 1 });
     assert!(
-        failures
-            .iter()
-            .all(|failure| matches!(failure, Err(StoreError::Unknown(_)))),
-        "{failures:?}"
+        matches!(results[..], [Err(StoreError::Unknown(_)), Ok(_)]),
+        "{results:?}"
     );
-    wait_until("a call needs no wait", async || {
-        matches!(send().now_or_never(), Some(Err(StoreError::Unavailable(_))))
-    })
-    .await;
-    node.state.send_replace(running);
-    wait_until_up(node.store()).await;
+    assert_eq!(bodies(&read_all(one.store(), &room).await), ["b"]);
 }
 
 #[tokio::test]

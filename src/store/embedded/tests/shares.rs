@@ -2,10 +2,10 @@
 
 use switchboard_directory::{Retention, Stream};
 use switchboard_wire::store_backup::{Import, StreamPart};
+use switchboard_wire::store_link::DiskSpace;
 use switchboard_wire::stored::{Append, ReadFrom, StoreError, account};
 
 use super::bench::{Bench, SIZE_MAX, inbox, sized};
-use crate::embedded::room::DiskSpace;
 use crate::embedded::usage::Refusals;
 use crate::suite::{WIDE, keyed, request};
 

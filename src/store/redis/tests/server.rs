@@ -6,7 +6,7 @@ use switchboard_test_kit::{Loopback, RedisServer, installed};
 use switchboard_test_support::patience;
 use tempfile::TempDir;
 
-use crate::redis::RedisStore;
+use crate::redis::{RedisAddress, RedisStore};
 use crate::suite::wait_until;
 
 /// Port of all servers. Unlike 6379, it is not taken by a server of the machine.
@@ -27,8 +27,11 @@ pub(super) struct Server {
     pub(super) folder: TempDir,
 }
 
+/// Store at a server that may keep nothing on disk.
 pub(super) fn store_at(url: &str) -> RedisStore {
-    RedisStore::new(url.parse().unwrap())
+    let mut address: RedisAddress = url.parse().unwrap();
+    address.accepts_loss = true;
+    RedisStore::new(address)
 }
 
 impl Network {

@@ -68,7 +68,7 @@ export function page({ signal }) {
   void refresh();
   followStore(signal, (now) => fill(store, storeFacts(now)));
   followDiagnosis(signal, (diagnosis) => {
-    const found = findingsOf(diagnosis, ({ subject, kind }) => subject === 'store' || kind === 'store_node_silent');
+    const found = findingsOf(diagnosis, ({ subject }) => subject === 'store');
     fill(findings, findingList(found, false));
   });
 

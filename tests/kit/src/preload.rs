@@ -2,32 +2,28 @@
 
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hasher};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Path of the library `faults/NAME.rs`, for `LD_PRELOAD`. The first test that needs a version of
-/// the source compiles it.
-pub fn preloaded(name: &str) -> String {
-    let source = format!(
-        "{}/tests/cluster/faults/{name}.rs",
-        env!("CARGO_MANIFEST_DIR")
-    );
+/// Path of the library `faults/NAME.rs` in a folder, for `LD_PRELOAD`. The first caller that needs
+/// a version of the source compiles it.
+///
+/// # Panics
+/// If the source does not compile, or the folder can't be written.
+pub fn preloaded(name: &str, folder: &Path) -> PathBuf {
+    let source = format!("{}/../cluster/faults/{name}.rs", env!("CARGO_MANIFEST_DIR"));
     let mut version = DefaultHasher::new();
-    version.write(&fs::read(&source).unwrap());
-    let library = format!(
-        "{}/{name}-{:x}.so",
-        env!("CARGO_TARGET_TMPDIR"),
-        version.finish()
-    );
+    version.write(&fs::read(&source).expect("the source exists"));
+    let library = format!("{}/{name}-{:x}.so", folder.display(), version.finish());
 
-    let lock = File::create(format!("{library}.lock")).unwrap();
-    lock.lock().unwrap();
+    let lock = File::create(format!("{library}.lock")).expect("the folder takes a file");
+    lock.lock().expect("the file can be locked");
     if !Path::new(&library).exists() {
         let unfinished = format!("{library}.new");
         compile(&source, &unfinished);
-        fs::rename(unfinished, &library).unwrap();
+        fs::rename(unfinished, &library).expect("the library can be renamed");
     }
-    library
+    library.into()
 }
 
 fn compile(source: &str, library: &str) {
@@ -41,7 +37,7 @@ fn compile(source: &str, library: &str) {
         ])
         .args([source, "-o", library])
         .output()
-        .unwrap();
+        .expect("rustc runs");
     assert!(
         compiled.status.success(),
         "{}",
