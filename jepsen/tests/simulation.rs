@@ -95,6 +95,13 @@ fn simulation_of_servers_with_session_streams_finds_nothing() {
     }
 }
 
+#[test]
+fn simulation_of_stored_messages_finds_nothing() {
+    let (seeds, faults) = effort(("1..2", "15s"), ("1..7", "60s"));
+    let (valid, text) = simulate(&["--messages", "--seeds", seeds, "--faults", faults]);
+    assert!(valid && text.contains("reads of stored messages"), "{text}");
+}
+
 /// A scenario has the same clients under scripted faults.
 #[test]
 #[ignore = "a long run: .ci/full long"]

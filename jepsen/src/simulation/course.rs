@@ -22,7 +22,7 @@ use super::residents::Residents;
 use super::resumers::Resumer;
 use super::rooms::Rooms;
 use super::world::SimulatedSystem;
-use super::{randomness, warnings};
+use super::{messages, randomness, warnings};
 use crate::age::Age;
 use crate::calls::Targets;
 use crate::limits::Limits;
@@ -66,6 +66,8 @@ pub(super) struct Plan {
     pub(super) servers: usize,
     /// Whether clients also use topics with member rules.
     pub(super) rooms: bool,
+    /// Whether services also store messages.
+    pub(super) messages: bool,
 }
 
 /// Result of a run.
@@ -104,6 +106,9 @@ pub(super) fn run(plan: &Plan) -> Verdict {
 
     course.start(&mut rng);
     let rooms = plan.rooms.then(|| Rooms::start(&mut course));
+    if plan.messages {
+        messages::start(&mut course);
+    }
     course.go_wrong(plan.faults);
     course.recover();
     if let Some(rooms) = rooms {

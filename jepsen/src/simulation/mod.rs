@@ -14,6 +14,7 @@
 //! | `warnings` | invariants checked in the logs |
 //! | `cluster`, `servers` | processes |
 //! | `clients`, `prober`, `resumers`, `calls`, `residents`, `rooms` | users and services |
+//! | `messages` | services that store messages |
 //! | `faults`, `planted` | random faults, and bugs planted on purpose |
 //! | `tests` | scenarios: scripted steps in place of random faults and users |
 //! | `machine`, `network`, `pipes`, `loads` | simulated clocks, links, sockets and load times |
@@ -30,6 +31,7 @@ mod faults;
 mod load_checks;
 mod loads;
 mod machine;
+mod messages;
 mod network;
 mod pipes;
 mod planted;

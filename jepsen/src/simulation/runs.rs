@@ -60,6 +60,9 @@ pub struct Arguments {
     /// Add clients that enter, list and watch topics with member rules.
     #[arg(long)]
     rooms: bool,
+    /// Add services that store messages and read them.
+    #[arg(long)]
+    messages: bool,
     /// Plant a bug, to test the checks.
     #[arg(long, value_name = "BUG", value_enum, default_value = "nothing")]
     plant: PlantedBug,
@@ -92,6 +95,7 @@ fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
         slow_loads,
         servers,
         rooms,
+        messages,
         ..
     } = *arguments;
     let mut limits = Limits::draw(seed, arguments.limits, Tolerance::Visible);
@@ -109,6 +113,7 @@ fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
         slow_loads,
         servers,
         rooms,
+        messages,
     };
     // A separate thread, because the main thread may have drawn random numbers already.
     let verdict = std::thread::scope(|scope| scope.spawn(|| course::run(&plan)).join());
@@ -196,6 +201,9 @@ fn told(arguments: &Arguments) -> String {
     }
     if arguments.slow_loads {
         told += " --slow-loads";
+    }
+    if arguments.messages {
+        told += " --messages";
     }
     if arguments.rooms {
         told += " --rooms";
@@ -303,6 +311,7 @@ fn begin(arguments: &Arguments, seed: u64) -> std::io::Result<std::process::Chil
         .args(arguments.strand_leader.then_some("--strand-leader"))
         .args(arguments.slow_loads.then_some("--slow-loads"))
         .args(arguments.rooms.then_some("--rooms"))
+        .args(arguments.messages.then_some("--messages"))
         .args(arguments.age.map(|age| format!("--age={age}")))
         .arg(format!("--limits={}", arguments.limits))
         .arg(format!("--servers={}", arguments.servers))

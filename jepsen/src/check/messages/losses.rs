@@ -7,72 +7,24 @@ use crate::history::{History, Kind, Operation};
 /// Fault in which two servers take messages, each at its own offsets.
 pub(super) const FAILOVER: &str = "store-failover";
 
-/// Return to older files. With `in_place` they show nothing, like a snapshot of the disk.
-const ROLLBACK: &str = "store-rollback";
-
-/// Faults that cause a gap with every engine that has them.
-pub(super) const CERTAIN: [&str; 3] = [ROLLBACK, "store-flush", FAILOVER];
+/// Faults of Redis that cause a gap.
+pub(super) const CERTAIN: [&str; 3] = ["store-rollback", "store-flush", FAILOVER];
 
 /// Restart of the store. A client of Redis can't know what a restart has kept.
 const RESTART: &str = "store-kill";
 
-/// Moves of the embedded store. Its `kept` is false if one has reported a loss, or got no answer.
-pub const MOVE_STORE: &str = "store-move";
-
-/// Faults that may take the node of the embedded store away for good.
-const REMOVALS: [&str; 3] = ["replace", "corrupt", "shrink"];
-
 /// Time for a process to reach the store after a fault has kept it away, in ns.
 const RETURN_NS: u64 = 3_000_000_000;
 
-/// Time for the running processes to report to the embedded store after its start, in ns.
-const REPORT_NS: u64 = 1_000_000_000;
-
-/// Times from the start of such a fault to the end of its healing.
-#[derive(Debug)]
+/// Times from the start of such a fault to the end of its healing. The embedded store has none.
+#[derive(Debug, Default)]
 pub(super) struct Losses {
     all: Vec<Range<u64>>,
     /// Those with two histories of a stream.
     splits: Vec<Range<u64>>,
-    /// Splits whose histories have the same offsets.
-    forks: Vec<Range<u64>>,
 }
 
 impl Losses {
-    /// After a rollback without a trace, the store goes on at its old offsets until a process
-    /// reports a later state.
-    pub(super) fn of_embedded(history: &History) -> Self {
-        let faults = history.faults();
-        // A skipped removal still happens later, and the store moves at some time after it.
-        let is_lossy_move = |fault: &Operation<'_>| {
-            fault.f() == MOVE_STORE && fault.result().is_some_and(|result| result["kept"] == false)
-        };
-        let removals = faults
-            .iter()
-            .filter(|fault| REMOVALS.contains(&fault.f()) || is_lossy_move(fault));
-        let certain = times(history, |fault| CERTAIN.contains(&fault.f()));
-        let others = times(history, |fault| !CERTAIN.contains(&fault.f()));
-        let has_no_trace = |fault: &Operation<'_>| {
-            fault.f() == ROLLBACK && fault.result().is_some_and(|it| it["in_place"] == true)
-        };
-        let until_reported =
-            |time: Range<u64>| prolonged(time.start..time.end.saturating_add(REPORT_NS), &others);
-        let forks: Vec<_> = times(history, has_no_trace)
-            .into_iter()
-            .map(until_reported)
-            .collect();
-        let all = removals
-            .map(|fault| fault.began()..u64::MAX)
-            .chain(certain)
-            .chain(forks.clone())
-            .collect();
-        Self {
-            all,
-            splits: forks.clone(),
-            forks,
-        }
-    }
-
     /// A process reports a former server when it reaches the new one.
     pub(super) fn of_redis(history: &History) -> Self {
         let is_loss = |fault: &Operation<'_>| CERTAIN.contains(&fault.f()) || fault.f() == RESTART;
@@ -87,7 +39,6 @@ impl Losses {
         Self {
             all: until_reported(times(history, is_loss)),
             splits,
-            forks: Vec::new(),
         }
     }
 
@@ -99,11 +50,6 @@ impl Losses {
     /// Whether two histories were in use at some moment between these two times.
     pub(super) fn is_split(&self, from: u64, to: u64) -> bool {
         self.splits.iter().any(|split| overlaps(split, from, to))
-    }
-
-    /// Whether an offset may have been given out again between these two times.
-    pub(super) fn is_forked(&self, from: u64, to: u64) -> bool {
-        self.forks.iter().any(|fork| overlaps(fork, from, to))
     }
 
     /// End of the time with two histories that includes this moment, or else the moment itself.

@@ -3,8 +3,7 @@
 //!
 //! Offsets grow along a stream, also across a loss. So all clients have one order if the offsets
 //! grow at each client, and all agree on the offset of each message. Only a former master of Redis
-//! goes on at lower offsets, until its failover ends, and so does an embedded store that was rolled
-//! back without a trace, until a process reports the later state.
+//! goes on at lower offsets, until its failover ends.
 
 mod losses;
 mod readers;
@@ -16,7 +15,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{History, Kind};
 use crate::verdict::{Anomaly, CheckResult};
-pub use losses::MOVE_STORE;
 use losses::{FAILOVER, Losses};
 use readers::Readers;
 use streams::Streams;
@@ -98,12 +96,12 @@ pub fn offset_of(position: &str) -> Option<u64> {
 
 /// Largest acknowledged offset of a stream, which each of its clients has to reach.
 pub fn last_acknowledged(history: &History, stream: &str) -> u64 {
-    Streams::of(history, &Losses::of_embedded(history), &mut Vec::new()).last_acknowledged(stream)
+    Streams::of(history, &mut Vec::new()).last_acknowledged(stream)
 }
 
-/// Checks a run with the embedded store.
+/// Checks a run with the embedded store, which no fault of a minority lets lose a message.
 pub fn embedded(history: &History) -> CheckResult {
-    check(history, &Losses::of_embedded(history))
+    check(history, &Losses::default())
 }
 
 /// Checks a run with Redis.
@@ -113,8 +111,8 @@ pub fn redis(history: &History) -> CheckResult {
 
 fn check(history: &History, losses: &Losses) -> CheckResult {
     let mut anomalies = Vec::new();
-    let mut streams = Streams::of(history, losses, &mut anomalies);
-    streams.add_arrivals(history, losses, &mut anomalies);
+    let mut streams = Streams::of(history, &mut anomalies);
+    streams.add_arrivals(history, &mut anomalies);
     anomalies.extend(streams.disorder(losses));
     let counts = Readers::judge(history, &streams, losses, &mut anomalies);
     let acknowledged = streams.acknowledged();

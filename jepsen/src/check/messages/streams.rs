@@ -41,8 +41,6 @@ pub(super) struct Entry {
     shown: u64,
     /// Time of the first answer with this position.
     pub(super) acknowledged: Option<u64>,
-    /// Messages that got the same offset after a rollback.
-    rivals: Vec<String>,
 }
 
 #[derive(Debug, Default)]
@@ -61,7 +59,7 @@ fn text(value: &Value) -> &str {
 
 impl Streams {
     /// Collects the messages of the senders and of the nemesis.
-    pub(super) fn of(history: &History, losses: &Losses, anomalies: &mut Vec<Anomaly>) -> Self {
+    pub(super) fn of(history: &History, anomalies: &mut Vec<Anomaly>) -> Self {
         let mut streams = Self::default();
         for attempt in history.of(STORE) {
             let (asked, stream) = (&attempt.invoked.value, streams.named(attempt.key()));
@@ -83,13 +81,7 @@ impl Streams {
                 .or_insert(new)
                 .is_refused &= attempt.kind() == Kind::Fail;
             if let Some(answer) = attempt.ended.filter(|ended| ended.kind == Kind::Ok) {
-                anomalies.extend(stream.add(
-                    name,
-                    text(&answer.value["position"]),
-                    answer,
-                    true,
-                    losses,
-                ));
+                anomalies.extend(stream.add(name, text(&answer.value["position"]), answer, true));
             }
         }
         for fault in history
@@ -109,19 +101,14 @@ impl Streams {
                     ..Message::default()
                 };
                 stream.messages.insert(name.to_owned(), message);
-                anomalies.extend(stream.add(name, text(&orphan["position"]), ended, true, losses));
+                anomalies.extend(stream.add(name, text(&orphan["position"]), ended, true));
             }
         }
         streams
     }
 
     /// Adds the messages that clients got. A message that one client got is due to the others, too.
-    pub(super) fn add_arrivals(
-        &mut self,
-        history: &History,
-        losses: &Losses,
-        anomalies: &mut Vec<Anomaly>,
-    ) {
+    pub(super) fn add_arrivals(&mut self, history: &History, anomalies: &mut Vec<Anomaly>) {
         for (event, observation) in observations(history) {
             let Observation::Frame(Frame {
                 stream: of,
@@ -149,13 +136,7 @@ impl Streams {
                 }
                 _ => {}
             }
-            anomalies.extend(stream.add(
-                &name,
-                &position.unwrap_or_default(),
-                event,
-                false,
-                losses,
-            ));
+            anomalies.extend(stream.add(&name, &position.unwrap_or_default(), event, false));
         }
     }
 
@@ -191,9 +172,7 @@ impl Streams {
             .range((Excluded(after), Included(upto)))
             .map(|(_, entry)| entry);
         let is_for = |name: &String| stream.messages[name].is_for(device);
-        entries
-            .filter(|entry| is_for(&entry.name) && entry.rivals.iter().all(is_for))
-            .collect()
+        entries.filter(|entry| is_for(&entry.name)).collect()
     }
 
     /// Entries for this device up to an offset whose first attempt began after this time.
@@ -287,7 +266,6 @@ impl Stream {
         position: &str,
         event: &Event,
         is_answer: bool,
-        losses: &Losses,
     ) -> Option<Anomaly> {
         let Some(offset) = offset_of(position) else {
             return Some(anomaly(
@@ -303,19 +281,9 @@ impl Stream {
             event: event.index,
             shown: event.time,
             acknowledged: None,
-            rivals: Vec::new(),
         };
         let entry = self.entries.entry(offset).or_insert(new);
         if entry.name != name || entry.position != position {
-            // Both messages were stored between their first attempts and their first appearances.
-            let mut began = |name: &str| self.messages.entry(name.to_owned()).or_default().began;
-            if losses.is_forked(
-                began(&name).min(began(&entry.name)),
-                event.time.max(entry.shown),
-            ) {
-                entry.rivals.push(name);
-                return None;
-            }
             let what = format!(
                 "{name} at {position} has the offset of {} at {}.",
                 entry.name, entry.position

@@ -132,7 +132,7 @@ impl Story {
 
     #[track_caller]
     fn has(&self, expected: &[&str]) {
-        let anomalies = embedded(&self.0.history()).anomalies;
+        let anomalies = redis(&self.0.history()).anomalies;
         assert_eq!(
             anomalies
                 .iter()
@@ -174,7 +174,7 @@ fn busy() -> Story {
 
 #[test]
 fn a_run_is_valid_only_if_enough_happened() {
-    let verdict = |story: &mut Story| embedded(&story.0.history()).verdict;
+    let verdict = |story: &mut Story| redis(&story.0.history()).verdict;
     assert_eq!(verdict(busy().end("ann").end("bob")), Verdict::Valid);
     assert_eq!(verdict(Story::new().end("ann")), Verdict::Unknown);
     assert_eq!(
@@ -265,29 +265,6 @@ fn all_clients_have_the_order_of_the_senders() {
         .store("a", 12)
         .store("b", 11)
         .has(&["order of senders"]);
-}
-
-#[test]
-fn only_a_rollback_without_a_trace_gives_an_offset_out_again_and_a_gap_still_follows() {
-    let reused = |in_place: bool| {
-        let mut story = Story::new();
-        story
-            .store("lost", 11)
-            .push("ann", "lost", 11)
-            .0
-            .fault("store-rollback", json!({ "in_place": in_place }));
-        story.0.fault("store-rollback-end", Value::Null);
-        story.store("new", 11).store("after the era", 51);
-        story
-    };
-    reused(true)
-        .gap(50)
-        .push("ann", "after the era", 51)
-        .end("ann")
-        .has(&[]);
-    reused(true).end("ann").has(&["never arrived"]);
-    reused(true).push("ann", "new", 11).has(&["out of order"]);
-    reused(false).has(&["two orders"]);
 }
 
 #[test]
@@ -464,21 +441,19 @@ fn a_shrunken_retention_excuses_a_gap_only_for_a_client_that_is_further_behind()
 }
 
 #[test]
-fn a_restart_excuses_a_gap_only_with_redis() {
-    let mut story = Story::new();
-    story
-        .fault("store-kill")
-        .gap(50)
-        .has(&["gap without a cause"]);
-    assert_eq!(redis(&story.0.history()).anomalies, []);
-}
-
-#[test]
-fn a_move_excuses_a_gap_only_if_it_did_not_claim_to_keep_the_messages() {
-    for (kept, anomalies) in [(true, &["gap without a cause"][..]), (false, &[])] {
+fn no_fault_excuses_a_gap_in_the_embedded_store() {
+    for fault in [
+        "store-kill",
+        "store-damage",
+        "replace",
+        "corrupt",
+        "shrink",
+        "power-all",
+    ] {
         let mut story = Story::new();
-        story.0.fault(MOVE_STORE, json!({ "kept": kept }));
-        story.gap(50).has(anomalies);
+        let history = story.fault(fault).gap(50).0.history();
+        assert_eq!(embedded(&history).anomalies[0].name, "gap without a cause");
+        assert_eq!(redis(&history).anomalies.is_empty(), fault == "store-kill");
     }
 }
 

@@ -16,7 +16,7 @@ use crate::limits::RULE_COUNT;
 /// Engine of the message store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Engine {
-    /// File of one directory node.
+    /// File on every directory node.
     Embedded,
     /// One `redis-server` with an append-only file.
     Redis,
@@ -163,24 +163,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Moves the embedded store to a member if its node has left, as an operator has to.
-    ///
-    /// # Errors
-    /// When the cluster refuses.
-    pub async fn keep_store_at_a_member(&self) -> Result<(), HarnessError> {
-        if self.plan.store != Some(Engine::Embedded) || self.store_host().await.is_some() {
-            return Ok(());
-        }
-        let member = &self.members()[0];
-        self.insist(
-            Method::PUT,
-            member,
-            "/v1/message-store",
-            &json!({ "node": self.group.id(member) }),
-        )
-        .await
-    }
-
     async fn insist(
         &self,
         method: Method,
@@ -200,29 +182,12 @@ impl Cluster {
             .ok_or_else(|| HarnessError(format!("{method} {path} at {name}: {last:?}")))
     }
 
-    /// Name of the process with the store; `None` if no member has it, or none tells.
+    /// Name of the process that serves the store; `None` without a leader.
     pub async fn store_host(&self) -> Option<String> {
         if self.plan.store? == Engine::Redis {
             return Some(REDIS.to_owned());
         }
-        for name in self.free_members() {
-            if let Some((200, store)) = self
-                .ask(
-                    Method::GET,
-                    &name,
-                    "/v1/message-store",
-                    &Value::Null,
-                    ANSWER_WITHIN,
-                )
-                .await
-            {
-                return self
-                    .members()
-                    .into_iter()
-                    .find(|member| store["node"] == self.group.id(member));
-            }
-        }
-        None
+        self.leader().await
     }
 
     /// Folder with the files of the store on this host.

@@ -1,9 +1,10 @@
-//! Damaged logs. A node must survive a torn write, and must notice a flipped bit.
+//! Damaged files. A node must survive a torn write, and must notice a flipped bit.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use fastrand::Rng;
 use futures_util::future::BoxFuture;
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 use switchboard_test_kit::StartError;
 
 use super::disk::END_WITHIN;
-use super::members::{REPLACED, regroup};
+use super::members::{REPLACED, regroup, settled};
 use super::{Fault, FaultError, Need, choice};
 use crate::run::cluster::{Cluster, HarnessError, READY_WITHIN};
 
@@ -51,6 +52,18 @@ pub(super) const CORRUPT: Fault = Fault {
     start: |cluster, rng| Box::pin(corrupt(cluster, rng)),
     stop: |cluster| Box::pin(replace_damaged(cluster)),
 };
+
+/// A damaged or missing file of the embedded store.
+pub(super) const STORE: Fault = Fault {
+    name: "store-damage",
+    about: "damages, cuts or removes the store's file of a stopped node: it must rebuild the file, or end and be replaced",
+    needs: &[Need::Embedded],
+    start: |cluster, rng| Box::pin(damage_store(cluster, rng)),
+    ..CORRUPT
+};
+
+/// Time in which a node notices that its log can't rebuild the file of its store.
+const NOTICED_WITHIN: Duration = Duration::from_secs(3);
 
 /// Length of a fragment in bytes: always shorter than a record.
 const FRAGMENT_BYTES: std::ops::Range<usize> = 1..8;
@@ -189,8 +202,61 @@ async fn corrupt(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultErr
     Ok(json!({ "of": name, "flipped": flipped, "said": said }))
 }
 
-/// Replaces the node with the damaged log. If another fault prevents that, a later fault or the end
-/// of the run repeats the change.
+/// Damages a file in one of three ways, and returns that way.
+fn spoil(file: &Path, rng: &mut Rng) -> io::Result<&'static str> {
+    let mut bytes = fs::read(file)?;
+    let way = match rng.u8(..3) {
+        0 => return fs::remove_file(file).map(|()| "removed"),
+        1 => {
+            bytes.truncate(rng.usize(..bytes.len()));
+            "cut"
+        }
+        _ => {
+            // One bit might miss all pages that are in use.
+            bytes
+                .iter_mut()
+                .skip(4096)
+                .step_by(509)
+                .for_each(|byte| *byte ^= 1);
+            "flipped"
+        }
+    };
+    fs::write(file, bytes).map(|()| way)
+}
+
+async fn damage_store(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
+    settled(cluster).await?;
+    let name = choice::node(cluster, rng).await?;
+    let file = cluster.store_folder(&name).join("store.redb");
+    if !file.exists() {
+        return Err(FaultError::Skipped(format!("{name} has no messages yet")));
+    }
+
+    cluster.claims.take(REPLACED, [name.clone()]);
+    cluster.process(&name).kill().await?;
+    let way = spoil(&file, rng).map_err(HarnessError::from)?;
+    let is_rebuilt = match cluster.process(&name).start(READY_WITHIN).await {
+        Err(StartError::Failed(why)) => return Err(HarnessError(why).into()),
+        Err(StartError::Ended(_)) => false,
+        Ok(_) => cluster.process(&name).ended(NOTICED_WITHIN).await.is_none(),
+    };
+
+    if is_rebuilt {
+        cluster.claims.release(REPLACED);
+    } else {
+        let said = cluster.process(&name).last_message();
+        if !said.contains("replace this node") {
+            cluster.violation(format!(
+                "{name} ended for its damaged store without saying so: {said}"
+            ));
+        }
+        cluster.want_new(&name);
+    }
+    Ok(json!({ "of": name, "way": way, "is_rebuilt": is_rebuilt }))
+}
+
+/// Replaces the node with the damaged file. If another fault prevents that, a later fault or the
+/// end of the run repeats the change.
 async fn replace_damaged(cluster: &mut Cluster) -> Result<(), HarnessError> {
     if !cluster.is_regrouped() {
         let _ = regroup(cluster).await;

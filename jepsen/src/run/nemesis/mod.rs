@@ -197,7 +197,8 @@ pub const FAULTS: &[Fault] = &[
     store::ROLLBACK,
     store::FLUSH,
     store::FAILOVER,
-    store::MOVE,
+    store::COMPACT,
+    damage::STORE,
     sender::KILL,
     upgrade::UPGRADE,
 ];
@@ -496,11 +497,6 @@ pub async fn heal_all(
     if let Err(late) = &ready {
         cluster.violation(format!("after everything was healed: {late}"));
     }
-    if ready.is_ok()
-        && let Err(refusal) = cluster.keep_store_at_a_member().await
-    {
-        cluster.violation(format!("the store could not be moved: {refusal}"));
-    }
     note_violations(cluster, recorder);
     Ok(ready.is_ok())
 }
@@ -638,7 +634,7 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(refused.contains("--previous"), "{refused}");
-        let refused = prepare(&mut plan, &[named("store-flush")])
+        let refused = prepare(&mut plan, &[named("store-kill")])
             .unwrap_err()
             .to_string();
         assert!(refused.contains("workload messages"), "{refused}");

@@ -1,4 +1,4 @@
-//! Faults of the message store: crashes, freezes, losses, failovers and moves.
+//! Faults of the message store: crashes, freezes, losses, failovers and compactions.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use switchboard_test_kit::http::Method;
 
 use super::{Fault, FaultError, Need, Start, Stop, choice};
-use crate::check::messages::MOVE_STORE;
 use crate::run::cluster::{Cluster, HarnessError, READY_WITHIN, REDIS};
 
 pub(super) const FAMILY: &str = "store";
@@ -44,18 +43,22 @@ pub(super) const PAUSE: Fault = fault(
 );
 
 /// A restart with older files.
-pub(super) const ROLLBACK: Fault = fault(
-    "store-rollback",
-    "kills the message store, and starts it with an earlier copy of its files",
-    |cluster, rng| Box::pin(roll_back(cluster, rng)),
-);
+pub(super) const ROLLBACK: Fault = Fault {
+    needs: &[Need::Redis],
+    ..fault(
+        "store-rollback",
+        "kills Redis, and starts it with an earlier copy of its files",
+        |cluster, rng| Box::pin(roll_back(cluster, rng)),
+    )
+};
 
 /// The loss of everything.
-pub(super) const FLUSH: Fault = fault(
-    "store-flush",
-    "flushes the running Redis, or restarts the embedded store without its files",
-    |cluster, _| Box::pin(flush(cluster)),
-);
+pub(super) const FLUSH: Fault = Fault {
+    needs: &[Need::Redis],
+    ..fault("store-flush", "flushes the running Redis", |cluster, _| {
+        Box::pin(flush(cluster))
+    })
+};
 
 /// Another server behind the address of Redis, while the former one still takes messages.
 pub(super) const FAILOVER: Fault = Fault {
@@ -69,11 +72,11 @@ pub(super) const FAILOVER: Fault = Fault {
 };
 
 /// A copy of the embedded store that replaces the original.
-pub(super) const MOVE: Fault = Fault {
+pub(super) const COMPACT: Fault = Fault {
     needs: &[Need::Embedded],
     ..fault(
-        MOVE_STORE,
-        "moves or compacts the embedded store, and restarts nodes meanwhile",
+        "store-compact",
+        "compacts the embedded store, and restarts nodes meanwhile",
         |cluster, rng| Box::pin(copy_repeatedly(cluster, rng)),
     )
 };
@@ -82,7 +85,7 @@ pub(super) const MOVE: Fault = Fault {
 const COPIES: usize = 4;
 
 /// Time from the request for a copy to the kill, in ms.
-const COPYING_MS: std::ops::Range<u64> = 0..150;
+const COPYING_MS: std::ops::Range<u64> = 0..1_000;
 
 const COPIED_WITHIN: Duration = Duration::from_secs(15);
 
@@ -94,7 +97,7 @@ pub(super) async fn host(cluster: &Cluster) -> Result<String, FaultError> {
     let host = cluster
         .store_host()
         .await
-        .ok_or_else(|| FaultError::Skipped("no member has the store".to_owned()))?;
+        .ok_or_else(|| FaultError::Skipped("no node leads".to_owned()))?;
     let may_fail = !cluster.claims.holds(&host) && (host == REDIS || cluster.spare() > 0);
     if may_fail {
         Ok(host)
@@ -123,12 +126,7 @@ async fn pause(cluster: &mut Cluster) -> Result<Value, FaultError> {
 
 async fn flush(cluster: &mut Cluster) -> Result<Value, FaultError> {
     let host = claimed_host(cluster).await?;
-    if host == REDIS {
-        cluster.ask_redis("FLUSHALL").await?;
-    } else {
-        cluster.process(&host).kill().await?;
-        fs::remove_dir_all(cluster.store_folder(&host)).map_err(HarnessError::from)?;
-    }
+    cluster.ask_redis("FLUSHALL").await?;
     Ok(json!(host))
 }
 
@@ -151,48 +149,24 @@ async fn copy_repeatedly(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, 
             copied => copies.push(copied?),
         }
     }
-    Ok(json!({ "kept": copies.iter().all(|copy| copy["kept"] == true), "copies": copies }))
+    Ok(json!(copies))
 }
 
-/// Moves the store to any node, or compacts it if that node has it. Mostly the former node, the new
-/// one or the leader is killed meanwhile, and started again at once.
+/// Compacts the store. Mostly a node is killed meanwhile, and started again at once.
 async fn copy(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
-    let from = host(cluster).await?;
-    let to = rng
-        .choice(cluster.free_members())
-        .ok_or_else(choice::enough)?;
+    let victims = [
+        None,
+        Some(host(cluster).await?),
+        rng.choice(cluster.free_members()),
+    ];
+    let victim = rng.choice(victims).flatten();
     let asked = rng
         .choice(cluster.free_gateways())
         .ok_or_else(choice::enough)?;
-    let victims = [
-        None,
-        Some(from.clone()),
-        Some(to.clone()),
-        cluster.leader().await,
-    ];
-    let victim = rng
-        .choice(victims)
-        .flatten()
-        .filter(|name| !cluster.claims.holds(name));
     cluster.claims.take(FAMILY, victim.clone());
-    let answer = if from == to {
-        cluster.ask(
-            Method::POST,
-            &asked,
-            "/v1/message-store/compact",
-            &Value::Null,
-            COPIED_WITHIN,
-        )
-    } else {
-        let body = json!({ "node": cluster.member_id(&to) });
-        cluster.ask(
-            Method::PUT,
-            &asked,
-            "/v1/message-store",
-            &body,
-            COPIED_WITHIN,
-        )
-    };
+
+    let path = "/v1/message-store/compact";
+    let answer = cluster.ask(Method::POST, &asked, path, &Value::Null, COPIED_WITHIN);
     let restart = async {
         if let Some(victim) = &victim {
             tokio::time::sleep(Duration::from_millis(rng.u64(COPYING_MS))).await;
@@ -200,13 +174,10 @@ async fn copy(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError>
         }
         cluster.revive(FAMILY).await
     };
+
     let (answer, restarted) = tokio::join!(answer, restart);
     restarted?;
-    let is_kept = |(status, body): &(u16, Value)| {
-        (*status == 200 && body["message"].is_null()) || *status == 409
-    };
-    let kept = from == to || answer.as_ref().is_some_and(is_kept);
-    Ok(json!({ "from": from, "to": to, "killed": victim, "answer": answer, "kept": kept }))
+    Ok(json!({ "killed": victim, "answer": answer }))
 }
 
 async fn roll_back(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
@@ -214,17 +185,13 @@ async fn roll_back(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultE
     let folder = cluster.store_folder(&host);
     // The files of a frozen process are those of a crash at that moment.
     cluster.process(&host).freeze(READY_WITHIN).await?;
-    let mut copy = read_files(&folder).map_err(HarnessError::from)?;
+    let copy = read_files(&folder).map_err(HarnessError::from)?;
     cluster.process(&host).thaw()?;
     let lost_ms = rng.u64(LOST_MS);
     tokio::time::sleep(Duration::from_millis(lost_ms)).await;
     cluster.process(&host).kill().await?;
-    // A snapshot of the disk brings back the same files, and a backup creates new ones.
-    let is_in_place = rng.bool();
-    // The receipt of a snapshot shows nothing, and a copy of it would.
-    copy.retain(|file, _| !is_in_place || !file.to_string_lossy().contains("/receipt-"));
-    restore(&folder, &copy, is_in_place).map_err(HarnessError::from)?;
-    Ok(json!({ "host": host, "lost_ms": lost_ms, "in_place": is_in_place }))
+    restore(&folder, &copy).map_err(HarnessError::from)?;
+    Ok(json!({ "host": host, "lost_ms": lost_ms }))
 }
 
 /// Contents of all files below a folder.
@@ -241,12 +208,8 @@ fn read_files(folder: &Path) -> io::Result<BTreeMap<PathBuf, Vec<u8>>> {
     Ok(files)
 }
 
-fn restore(folder: &Path, copy: &BTreeMap<PathBuf, Vec<u8>>, is_in_place: bool) -> io::Result<()> {
-    let files = read_files(folder)?;
-    files
-        .keys()
-        .filter(|file| !is_in_place || !copy.contains_key(*file))
-        .try_for_each(fs::remove_file)?;
+fn restore(folder: &Path, copy: &BTreeMap<PathBuf, Vec<u8>>) -> io::Result<()> {
+    read_files(folder)?.keys().try_for_each(fs::remove_file)?;
     copy.iter()
         .try_for_each(|(file, bytes)| fs::write(file, bytes))
 }

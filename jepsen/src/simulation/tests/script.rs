@@ -113,6 +113,7 @@ impl Script {
             slow_loads: false,
             servers: 0,
             rooms: false,
+            messages: false,
         };
         let quick = (Duration::from_micros(100), Duration::from_millis(2));
         let mut rng = Rng::with_seed(seed);
