@@ -64,7 +64,7 @@ use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 39] = [
+const PARTS: [(&str, Part); 40] = [
     ("scale", |table| Box::pin(scale::run(table))),
     ("restart", |table| Box::pin(restart::run(table))),
     ("disk", |table| Box::pin(disk::run(table))),
@@ -106,6 +106,9 @@ const PARTS: [(&str, Part); 39] = [
     ("tls", |table| Box::pin(tls::run(table))),
     ("pusher", |table| Box::pin(pusher::run(table))),
     ("stored", |table| Box::pin(stored::run(table))),
+    ("replicated", |table| {
+        Box::pin(stored::replicated::run(table))
+    }),
     ("growth", |table| Box::pin(growth::run(table))),
     ("guard", |table| Box::pin(guard::run(table))),
 ];

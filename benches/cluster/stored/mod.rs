@@ -3,7 +3,9 @@
 
 mod client;
 mod idle;
+mod jetstream;
 mod pushes;
+pub(crate) mod replicated;
 mod returns;
 
 use std::time::Duration;
@@ -30,26 +32,16 @@ struct Service {
     entrance: Process,
     exit: Process,
     cluster: Cluster,
-    /// Process with the store.
-    store: u32,
+    /// Processes with the store.
+    store: Vec<u32>,
     _redis: Option<(Program, Loopback)>,
 }
 
 impl Service {
-    /// The store is on a follower, so that the work of the leader counts as in any other cluster.
     async fn embedded() -> Self {
         let cluster = Cluster::start().await;
-        let follower = (cluster.leader().await + 1) % cluster.nodes.len();
-        ask(
-            &cluster,
-            Method::PUT,
-            &cluster.nodes[follower],
-            "/v1/message-store",
-            Some(json!({ "node": follower + 1 })),
-        )
-        .await;
-        let store = cluster.nodes[follower].pid();
-        Self::open("embedded", cluster, store, None).await
+        let nodes = cluster.nodes.iter().map(Process::pid).collect();
+        Self::open("embedded", cluster, nodes, None).await
     }
 
     async fn with_redis() -> Option<Self> {
@@ -63,13 +55,13 @@ impl Service {
             )]
         })
         .await;
-        Some(Self::open("Redis", cluster, redis.id(), Some((redis, network))).await)
+        Some(Self::open("Redis", cluster, vec![redis.id()], Some((redis, network))).await)
     }
 
     async fn open(
         engine: &'static str,
         cluster: Cluster,
-        store: u32,
+        store: Vec<u32>,
         redis: Option<(Program, Loopback)>,
     ) -> Self {
         let rule = json!({ "topics": ["*"], "users": ["u*", "idle-*", "warm-*"] });
@@ -111,7 +103,7 @@ impl Service {
             .into_iter()
             .chain(&self.cluster.nodes);
         all.map(Process::pid)
-            .filter(|pid| *pid != self.store)
+            .filter(|pid| !self.store.contains(pid))
             .collect()
     }
 }

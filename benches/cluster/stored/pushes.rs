@@ -110,7 +110,7 @@ struct Contender<'a> {
     is_stored: Option<bool>,
     audience: &'a Audience,
     servers: Vec<u32>,
-    store: u32,
+    store: Vec<u32>,
 }
 
 /// Results of a contender.
@@ -130,7 +130,7 @@ impl Contender<'_> {
         let cpu = || {
             [
                 self.servers.iter().copied().map(cpu_seconds).sum(),
-                cpu_seconds(self.store),
+                self.store.iter().copied().map(cpu_seconds).sum(),
             ]
         };
         let (before, began): ([f64; 2], _) = (cpu(), Instant::now());
@@ -291,7 +291,7 @@ pub(super) async fn run(table: &mut Table, services: &[Service], clients: usize)
             is_stored: Some(is_stored),
             audience,
             servers: service.servers(),
-            store: service.store,
+            store: service.store.clone(),
         });
         let peer = nchan
             .as_ref()
@@ -309,7 +309,7 @@ pub(super) async fn run(table: &mut Table, services: &[Service], clients: usize)
                 is_stored: None,
                 audience,
                 servers: nchan.servers.iter().flat_map(Program::ids).collect(),
-                store: nchan.redis.id(),
+                store: vec![nchan.redis.id()],
             });
         let figures = in_turns(&own.chain(peer).collect::<Vec<_>>(), rate).await;
         for (service, pair) in services.iter().zip(figures.chunks(2)) {
