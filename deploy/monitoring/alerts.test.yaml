@@ -965,7 +965,7 @@ tests:
               summary: g1 presents a certificate that has ended.
               runbook: docs/operate/runbook.md#switchboardcertificateended
 
-  - name: SwitchboardStoreUnavailable fires without pushes for one process or a lasting pause, but no restart or upgrade
+  - name: SwitchboardStoreUnavailable fires without pushes for one process, but no restart or upgrade
     interval: 1m
     input_series:
       - series: 'switchboard_process_info{job="sb", instance="g1", role="gateway", switchboard_cluster="chat", switchboard_cluster_id="a"}'
@@ -978,12 +978,10 @@ tests:
         values: 1x20
       - series: 'switchboard_process_info{job="sb", instance="g2", role="gateway", switchboard_cluster="chat", switchboard_cluster_id="b"}'
         values: 1x20
-      - series: 'switchboard_store_state{job="sb", instance="g2", state="paused"}'
+      - series: 'switchboard_store_state{job="sb", instance="g2", state="unavailable"}'
         values: 0x4 1x15
       - series: 'switchboard_process_info{job="sb", instance="m1", role="directory", switchboard_cluster="chat", switchboard_cluster_id="c"}'
         values: 1x20
-      - series: 'switchboard_store_state{job="sb", instance="m1", state="paused"}'
-        values: 0x4 1 0x14
       - series: 'switchboard_store_state{job="sb", instance="m1", state="unavailable"}'
         values: 0x5 1 0x13
       - series: 'switchboard_store_state{job="sb", instance="m1", state="unknown"}'

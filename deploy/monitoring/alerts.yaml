@@ -528,13 +528,11 @@ groups:
             {{ $value | humanizePercentage }} of the pushes at {{ $labels.instance }} fail.
           runbook: docs/operate/runbook.md#switchboardpushesfailing
 
-      # A planned pause ends within 15 s. It counts here, so that a store which keeps restarting does
-      # not end the alert with each start.
       - alert: SwitchboardStoreUnavailable
         expr: |
           group by (namespace, switchboard_cluster, switchboard_cluster_id) (
             switchboard_process_info
-            and on (namespace, job, instance) switchboard_store_state{state=~"unavailable|paused"} == 1
+            and on (namespace, job, instance) switchboard_store_state{state="unavailable"} == 1
           )
         for: 2m
         labels: {severity: critical}

@@ -131,17 +131,13 @@ tests:
               summary: No gateway of chat takes clients.
               runbook: docs/operate/runbook.md#switchboardnogateway
 
-  - name: A paused, full or dead store is critical in each of its 50 hours, beside ready and unknown ones
+  - name: A full or dead store is critical in each of its 50 hours, beside ready and unknown ones
     interval: 1h
     input_series:
       - series: 'switchboard_process_info{namespace="ready", job="sb", instance="g1", role="gateway", switchboard_cluster="chat", switchboard_cluster_id="a"}'
         values: 1x60
       - series: 'switchboard_store_state{namespace="ready", job="sb", instance="g1", state="ready"}'
         values: 1x60
-      - series: 'switchboard_process_info{namespace="paused", job="sb", instance="g1", role="gateway", switchboard_cluster="chat", switchboard_cluster_id="b"}'
-        values: 1x60
-      - series: 'switchboard_store_state{namespace="paused", job="sb", instance="g1", state="paused"}'
-        values: 1x50 0x9
       - series: 'switchboard_process_info{namespace="full", job="sb", instance="g1", role="gateway", switchboard_cluster="chat", switchboard_cluster_id="c"}'
         values: 1x60
       - series: 'switchboard_store_state{namespace="full", job="sb", instance="g1", state="full"}'
@@ -158,6 +154,5 @@ tests:
       - expr: sum by (namespace, alertname) (count_over_time(ALERTS{alertname=~"SwitchboardStore.*", alertstate="firing", severity="critical"}[3d]))
         eval_time: 60h
         exp_samples:
-          - {labels: '{namespace="paused", alertname="SwitchboardStoreUnavailable"}', value: 50}
           - {labels: '{namespace="full", alertname="SwitchboardStoreFull"}', value: 50}
           - {labels: '{namespace="down", alertname="SwitchboardStoreUnavailable"}', value: 50}

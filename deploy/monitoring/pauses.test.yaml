@@ -3,13 +3,11 @@
 rule_files: [alerts.yaml]
 evaluation_interval: 15s
 tests:
-  - name: Pauses raise nothing, also once a minute, and with one that outlasts the wait of the pushes
+  - name: A short outage of the store raises nothing
     interval: 15s
     input_series:
       - series: 'switchboard_process_info{job="sb", instance="g1", role="gateway", switchboard_cluster="chat", switchboard_cluster_id="a"}'
         values: 1x40
-      - series: 'switchboard_store_state{job="sb", instance="g1", state="paused"}'
-        values: 0x3 1 1 0 0 1 1 0 0 1 1 0 0 1 0x23
       - series: 'switchboard_store_state{job="sb", instance="g1", state="unavailable"}'
         values: 0x16 1 1 0x21
       - series: 'switchboard_store_requests_total{job="sb", instance="g1", operation="append", result="unavailable"}'
@@ -19,15 +17,13 @@ tests:
         eval_time: 10m
         exp_samples: []
 
-  - name: A store that does not return is critical 2 minutes after its stop, also through failing starts
+  - name: A store that does not return is critical 2 minutes after its stop
     interval: 15s
     input_series:
       - series: 'switchboard_process_info{job="sb", instance="g1", role="gateway", switchboard_cluster="chat", switchboard_cluster_id="a"}'
         values: 1x40
-      - series: 'switchboard_store_state{job="sb", instance="g1", state="paused"}'
-        values: 0x3 1 0x10 1 0x4 1 0x17
       - series: 'switchboard_store_state{job="sb", instance="g1", state="unavailable"}'
-        values: 0x4 1x10 0 1x4 0 1x6 0x10
+        values: 0x3 1x24 0x10
     alert_rule_test:
       - {alertname: SwitchboardStoreUnavailable, eval_time: 2m45s, exp_alerts: []}
       - alertname: SwitchboardStoreUnavailable
@@ -105,8 +101,6 @@ tests:
         values: 3x11 stale _ 3x46
       - series: 'switchboard_raft_failures_tolerated{job="sb", instance="n3"}'
         values: 1x3 0x2 1 0x2 1 stale
-      - series: 'switchboard_store_state{job="sb", instance="g1", state="paused"}'
-        values: 0x7 1 0x6 stale _ 0x42
       - series: 'switchboard_store_state{job="sb", instance="g1", state="unavailable"}'
         values: 0x8 1 0x5 stale _ 0x42
     promql_expr_test:

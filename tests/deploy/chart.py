@@ -167,7 +167,7 @@ def make_certificate() -> None:
 
 
 def start_redis() -> None:
-    flags = ["--bind", HOST, "--requirepass", "hush", "--save", "", "--logfile", "logs/redis"]
+    flags = ["--bind", HOST, "--requirepass", "hush", "--appendonly", "yes", "--logfile", "logs/redis"]
     subprocess.Popen(["redis-server", *flags])
     run("kubectl", "create", "secret", "generic", "redis", f"--from-literal=address=redis://:hush@{HOST}")
 

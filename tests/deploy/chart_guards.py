@@ -65,7 +65,7 @@ def store_limit() -> None:
     expect({"name": "SWITCHBOARD_MESSAGE_STORE_MAX_SIZE", "value": "6Gi"} in container["env"], str(container))
     variable = {"name": "SWITCHBOARD_MESSAGE_STORE", "valueFrom": {"secretKeyRef": {"name": "redis", "key": "url"}}}
     notes = run(*UPGRADE, *(f"--set-json={role}.env={json.dumps([variable])}" for role in ("nodes", "gateways")))
-    expect("volume of one node" not in notes, notes)
+    expect("volumes of all nodes" not in notes, notes)
     refused_upgrade("remove that from nodes.settings and nodes.env", "--set=messageStore.redisSecret=redis")
 
 

@@ -98,14 +98,14 @@ class Messages:
             self.sent.append(message)
 
     @contextmanager
-    def flowing(self) -> Iterator[None]:
-        """Stores messages without a pause. No push may be refused."""
+    def flowing(self, *, may_fail: bool = False) -> Iterator[None]:
+        """Stores messages without a pause. Unless they may fail, no push may be refused."""
         done = threading.Event()
 
         def send() -> None:
             streams = itertools.cycle(STREAMS)
             while not done.wait(PAUSE):
-                self.store(next(streams), may_fail=False)
+                self.store(next(streams), may_fail=may_fail)
 
         sender = background(send)
         try:

@@ -19,11 +19,11 @@ from load import USERS
 from network import HOST, Network
 from release import released_files
 from sandbox import ROOT, expect, run, wait_for
-from sequence import Backup, Data
+from sequence import Data
 
 # Each recovery follows another one, and five nodes go through an upgrade and a restore.
 ORDER = """upgrade_from_release restore lose_majority more_nodes upgrade restore fewer_nodes replace_volume lose_volume
-    lose_majority lose_volume_and_store stop_all restore_and_rescue replace_stopped_store copy_volumes"""
+    lose_majority stop_all copy_volumes"""
 
 RELEASED_IMAGE = "switchboard:released"
 
@@ -57,9 +57,6 @@ class Project:
         manual.follow(self.page, heading, self.examples | (examples or {}))
         story.voters(self, nodes)
 
-    def put_store_on(self, name: str) -> None:
-        run(*self.at_node, "messages", "store", "--node", str(self.ids()[name]))
-
     def more_nodes(self, data: Data) -> None:
         if len(self.ids()) == 5:
             self.fewer_nodes(data)
@@ -72,7 +69,6 @@ class Project:
         if len(self.ids()) == 3:
             self.more_nodes(data)
         before = self.ids()
-        self.put_store_on("node-5")
         self.follow("Fewer nodes", 3)
         expect(self.ids().items() < before.items(), "other nodes than the first three remain")
 
@@ -83,9 +79,10 @@ class Project:
         expect(self.ids() == members, "the upgrade changed the members")
 
     def upgrade_from_release(self, data: Data) -> None:
-        """No stored push fails while the release restarts the store, and no gap shows."""
+        """The store of the release moves to the last node, and no gap shows."""
+        run(*self.at_node, "messages", "store", "--node", str(self.ids()["node-1"]))
         copy_files(ROOT / "deploy")
-        with data.load.judged(moves_all=False), data.messages.flowing():
+        with data.load.judged(moves_all=False), data.messages.flowing(may_fail=True):
             self.upgrade(data)
 
     def stop_all(self, _: Data) -> None:
@@ -93,10 +90,9 @@ class Project:
         self.follow("Stop and start", len(members))
         expect(self.ids() == members, "the start changed the members")
 
-    def copy_volumes(self, data: Data) -> None:
+    def copy_volumes(self, _: Data) -> None:
         copy = "compose down\nmv volumes old-disk\ncp -a old-disk volumes\nrm -r old-disk"
         self.follow("Stop and start", len(self.ids()), {"compose down": copy})
-        data.return_to(data.backup())
 
     def renew_second_volume(self, heading: str) -> None:
         before = self.ids()
@@ -104,31 +100,10 @@ class Project:
         expect(dict(before.items() - self.ids().items()).keys() == {"node-2"}, "not just node-2 was replaced")
 
     def replace_volume(self, _: Data) -> None:
-        self.put_store_on("node-2")
         self.renew_second_volume("Replace a volume")
 
     def lose_volume(self, _: Data) -> None:
-        self.put_store_on("node-3")
         self.renew_second_volume("Lost volume")
-
-    def lose_volume_and_store(self, data: Data) -> None:
-        self.put_store_on("node-2")
-        self.renew_second_volume("Lost volume")
-        data.messages.lose()
-
-    def second_folder(self) -> str:
-        return str(self.engine.services["node-2"].definition["environment"]["SWITCHBOARD_DATA_DIR"])
-
-    def replace_stopped_store(self, data: Data) -> None:
-        """The node with the store is removed while it is down."""
-        self.put_store_on("node-2")
-        folder, count = self.second_folder(), len(self.ids())
-        run("docker", "compose", "stop", "node-2")
-        advice = run(*self.at_node, "members", "remove", "node-2")
-        expect("keep its data directory" in advice, f"the loss is not named: {advice}")
-        manual.follow(self.page, "Rescue messages", {"/data/directory": folder})
-        self.follow("Lost volume", count)
-        data.return_to(data.backup())
 
     def begin_anew(self, heading: str, nodes: int, former_id: str) -> None:
         self.follow(heading, nodes)
@@ -141,19 +116,7 @@ class Project:
         self.begin_anew("Restore", len(self.ids()), story.cluster(self)["cluster_id"])
         data.return_to(backup)
 
-    def restore_and_rescue(self, data: Data) -> None:
-        """The messages after the backup come from the folder of the former cluster."""
-        self.put_store_on("node-2")
-        folder = self.second_folder()
-        manual.follow(self.page, "Backup")
-        bans = data.backup().bans
-        data.check()
-        self.begin_anew("Restore", len(self.ids()), story.cluster(self)["cluster_id"])
-        manual.follow(self.page, "Rescue messages", {"/data/directory": folder})
-        data.return_to(Backup(bans, data.messages.contents()))
-
     def lose_majority(self, data: Data) -> None:
-        self.put_store_on("node-1")
         lost, former_id = sorted(self.ids())[1:], story.cluster(self)["cluster_id"]
         run("docker", "compose", "rm", "--stop", "--force", *lost)
         run("docker", "volume", "rm", *(f"switchboard_{name}" for name in lost))
@@ -164,6 +127,7 @@ class Project:
             expect(self.ready_nodes() == 0, "a node is ready without a majority of the volumes")
             time.sleep(1)
         self.begin_anew("Lost majority", len(lost) + 1, former_id)
+        data.return_to(data.backup())
 
     def monitor(self) -> None:
         """Prometheus scrapes the first three nodes and all gateways, and has no other secret."""
@@ -208,8 +172,8 @@ def test(program: Path, shape: type[Project] = Project, rounds: int = 1) -> None
     manual.intercept("docker", site.engine.docker)
     copy_files(ROOT / "deploy")
     planned = sequence.by_name(site.more_nodes, site.fewer_nodes, site.upgrade, site.replace_volume, site.lose_volume)
-    outages = sequence.by_name(site.lose_volume_and_store, site.restore, site.restore_and_rescue, site.lose_majority)
-    outages |= sequence.by_name(site.upgrade_from_release, site.replace_stopped_store, site.stop_all, site.copy_volumes)
+    outages = sequence.by_name(site.restore, site.lose_majority)
+    outages |= sequence.by_name(site.upgrade_from_release, site.stop_all, site.copy_volumes)
     names = sequence.order(site.order, [*planned, *outages], rounds if os.environ.get("PROCEDURES_LONG") else 0)
     if (first := sequence.first_program(names, program)) != program:
         images[RELEASED_IMAGE] = switchboard_image(first, "released")

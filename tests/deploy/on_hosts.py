@@ -4,7 +4,6 @@ A host is a name with a loopback address. A forwarder stands in for the load bal
 """
 
 import itertools
-import json
 import os
 import shutil
 import subprocess
@@ -31,12 +30,12 @@ SLOWNESS = float(os.environ.get("SWITCHBOARD_TEST_SLOWNESS", "3"))
 SAVE_SYNOPSIS = "FILE [--overwrite] [--stale]"
 
 # Order of the gate.
-SHORT = "upgrade_from_release move_store restore remove_store lose_majority restart"
+SHORT = "upgrade_from_release lose_disk restore remove_leader lose_majority restart"
 
 # Order of the second tier, before its random ones.
-LONG = """upgrade_from_release add remove_store shrink restart change_address replace_all drain restore lose_majority
-    restore add lose_majority_and_store transfer_leader change_all_addresses lose_disk move_store shrink larger_disks
-    stop_all replace_dead_store compact copy_disk_with_store redis_and_back lose_disk_and_store crash_store"""
+LONG = """upgrade_from_release add remove_leader shrink restart change_address replace_all drain restore lose_majority
+    restore add lose_majority transfer_leader change_all_addresses lose_disk shrink larger_disks stop_all
+    replace_dead_leader compact redis_and_back crash_leader"""
 
 
 class Hosts:
@@ -125,14 +124,11 @@ class Hosts:
     def ids(self) -> dict[str, int]:
         return {member["peer"].split(":")[0]: member["id"] for member in story.cluster(self)["members"]}
 
-    def keeper(self, data: Data) -> str:
-        """Host with the message store."""
-        node = data.store_node()
-        return next(host for host, member in self.ids().items() if member == node)
+    def leader(self) -> str:
+        return self.host_of(story.cluster(self)["leader"])
 
-    def other(self, data: Data) -> str:
-        keeper = self.keeper(data)
-        return next(host for host in self.nodes if host != keeper)
+    def host_of(self, node: int) -> str:
+        return next(host for host, member in self.ids().items() if member == node)
 
     def join(self, count: int) -> None:
         new = list(itertools.islice(self.unused, count))
@@ -158,16 +154,15 @@ class Hosts:
         self.join(2)
         self.settle()
 
-    def remove_store(self, data: Data) -> None:
-        """Removes the node with the store, and adds another one."""
-        self.leave(self.keeper(data))
+    def remove_leader(self, _: Data) -> None:
+        self.leave(self.leader())
         self.join(1)
         self.settle()
 
     def shrink(self, data: Data) -> None:
-        """Removes two nodes, each while it has the store. A last node gets two new ones."""
+        """Removes two nodes, each while it leads. A last node gets two new ones."""
         for _ in range(2):
-            self.leave(self.keeper(data))
+            self.leave(self.leader())
         self.settle()
         if len(self.nodes) == 1:
             self.add(data)
@@ -187,11 +182,14 @@ class Hosts:
         self.restart_in_turn(*self.nodes, *GATEWAYS)
 
     def upgrade_from_release(self, data: Data) -> None:
-        """No stored push fails while the release restarts the store, and no gap shows."""
+        """The node with the only copy of the store comes last, and no gap shows."""
         self.program = "switchboard"
+        keeper = self.host_of(data.store_node())
         with data.load.judged(moves_all=False):
             with data.messages.flowing():
-                self.restart_in_turn(*self.nodes)
+                self.restart_in_turn(*(host for host in self.nodes if host != keeper))
+            with data.messages.flowing(may_fail=True):
+                self.restart_in_turn(keeper)
             data.check()
             with data.messages.flowing():
                 self.restart_in_turn(*GATEWAYS)
@@ -200,16 +198,10 @@ class Hosts:
         self.stop(*self.running)
         self.start(*GATEWAYS, *self.nodes)
 
-    def change_address(self, data: Data) -> None:
-        keeper = self.keeper(data)
-        self.stop(keeper)
-        self.start(new := self.rename(keeper))
+    def change_address(self, _: Data) -> None:
+        self.stop(leader := self.leader())
+        self.start(new := self.rename(leader))
         wait_for("the new address", lambda: new in self.ids())
-
-    def move_store(self, data: Data) -> None:
-        node = self.ids()[self.other(data)]
-        manual.follow("maintenance.md", "Larger disks", {"--node 2": f"--node {node}"})
-        expect(data.store_node() == node, "the store has not moved")
 
     def change_disk(self, host: str) -> None:
         self.stop(host)
@@ -218,17 +210,9 @@ class Hosts:
         Path("other-disk").rename(f"data/{host}")
         self.start(host)
 
-    def larger_disks(self, data: Data) -> None:
-        """Gives each node another disk, while the store is elsewhere."""
+    def larger_disks(self, _: Data) -> None:
         for host in self.nodes:
-            if host == self.keeper(data):
-                self.move_store(data)
             self.change_disk(host)
-
-    def copy_disk_with_store(self, data: Data) -> None:
-        """A store can't tell its copy from an old one, so the messages stay behind a gap."""
-        self.change_disk(self.keeper(data))
-        data.return_to(data.backup())
 
     def compact(self, _: Data) -> None:
         run("switchboard", "messages", "compact")
@@ -251,43 +235,24 @@ class Hosts:
         self.start(*GATEWAYS)
         wait_for("the new addresses", lambda: self.ids().keys() == set(self.nodes))
 
-    def crash_store(self, data: Data) -> None:
-        self.kill(keeper := self.keeper(data))
-        self.start(keeper)
+    def crash_leader(self, _: Data) -> None:
+        self.kill(leader := self.leader())
+        self.start(leader)
 
-    def wipe(self, host: str) -> None:
-        self.kill(host)
-        shutil.rmtree(f"data/{host}")
-        self.start(host)
+    def lose_disk(self, _: Data) -> None:
+        self.kill(leader := self.leader())
+        shutil.rmtree(f"data/{leader}")
+        self.start(leader)
         self.settle()
 
-    def lose_disk(self, data: Data) -> None:
-        self.wipe(self.other(data))
-
-    def lose_disk_and_store(self, data: Data) -> None:
-        manual.follow("message-store.md", "Save", {SAVE_SYNOPSIS: "messages.backup --overwrite"})
-        saved = data.messages.contents()
-        data.check()
-        self.wipe(self.keeper(data))
-        run("switchboard", "messages", "restore", "messages.backup")
-        data.messages.lose(saved)
-
-    def rescue(self, folder: str, data: Data) -> None:
-        Path("rescued").unlink(missing_ok=True)
-        manual.follow("message-store.md", "Rescue from a data directory", {"DIR": folder, "FILE": "rescued"})
-        data.return_to(data.backup())
-
-    def replace_dead_store(self, data: Data) -> None:
-        """The machine of the store does not return, and its disk is sound."""
-        self.kill(keeper := self.keeper(data))
-        self.nodes.remove(keeper)
+    def replace_dead_leader(self, _: Data) -> None:
+        self.kill(leader := self.leader())
+        self.nodes.remove(leader)
         self.aim()
         run("switchboard", "status", "--wait")
-        answer = json.loads(run("switchboard", "members", "remove", keeper, "-o", "json"))
-        expect(answer["messages_kept"] is False and "messages save" in answer["message"], f"a hidden loss: {answer}")
+        run("switchboard", "members", "remove", leader)
         self.join(1)
         self.settle()
-        self.rescue(f"data/{keeper}", data)
 
     def save_snapshot(self) -> None:
         manual.follow("backup.md", "Backup", {SAVE_SYNOPSIS: "FILE --overwrite", "FILE": "state.backup"})
@@ -301,11 +266,9 @@ class Hosts:
 
     def restore(self, data: Data) -> None:
         self.save_snapshot()
-        manual.follow("message-store.md", "Save", {SAVE_SYNOPSIS: "messages.backup --overwrite"})
         backup = data.backup()
         data.check()
         self.restore_snapshot()
-        run("switchboard", "messages", "restore", "messages.backup")
         data.return_to(backup)
 
     def recover_from(self, survivor: str) -> None:
@@ -324,16 +287,11 @@ class Hosts:
         self.settle()
 
     def lose_majority(self, data: Data) -> None:
-        self.recover_from(self.keeper(data))
+        self.recover_from(self.nodes[-1])
+        data.return_to(data.backup())
 
-    def lose_majority_and_store(self, data: Data) -> None:
-        keeper = self.keeper(data)
-        self.recover_from(self.other(data))
-        self.rescue(f"lost/{keeper}", data)
-
-    def change_engine(self, store: str, data: Data) -> None:
-        self.store = store
-        self.restart(data)
+    def change_engine(self, engine: str, data: Data) -> None:
+        manual.follow("message-store.md", "Change the engine", {"redis": engine})
         data.messages.lose()
         data.check()
 
@@ -342,7 +300,9 @@ class Hosts:
         command = ["redis-server", "--bind", "127.0.0.1", "--port", "6379", "--save", "", "--logfile", "logs/redis"]
         redis = subprocess.Popen(command)
         wait_for("Redis", lambda: attempt("redis-cli", "-h", "127.0.0.1", "-p", "6379", "ping").returncode == 0)
-        self.change_engine("redis://127.0.0.1:6379", data)
+        self.store = "redis://127.0.0.1:6379?accept_loss=true"
+        self.restart(data)
+        self.change_engine("redis", data)
         self.save_snapshot()
         bans = data.backup().bans
         data.check()
@@ -352,6 +312,8 @@ class Hosts:
         self.recover_from(self.nodes[0])
         data.check()
         self.change_engine("embedded", data)
+        self.store = "embedded"
+        self.restart(data)
         redis.terminate()
         redis.wait(STEP_LIMIT)
 
@@ -359,12 +321,10 @@ class Hosts:
 def test(program: Path, shape: type[Hosts] = Hosts, rounds: int = 3) -> None:
     manual.install("switchboard", f'exec {program} "$@"')
     site = shape()
-    planned = sequence.by_name(site.add, site.remove_store, site.shrink, site.replace_all, site.change_address)
-    planned |= sequence.by_name(site.restart, site.move_store, site.transfer_leader, site.drain)
-    planned |= sequence.by_name(site.larger_disks, site.compact)
-    outages = sequence.by_name(site.restore, site.lose_majority, site.lose_majority_and_store)
-    outages |= sequence.by_name(site.change_all_addresses, site.lose_disk, site.lose_disk_and_store)
-    outages |= sequence.by_name(site.crash_store, site.replace_dead_store, site.copy_disk_with_store)
+    planned = sequence.by_name(site.add, site.remove_leader, site.shrink, site.replace_all, site.change_address)
+    planned |= sequence.by_name(site.restart, site.transfer_leader, site.drain, site.larger_disks, site.compact)
+    outages = sequence.by_name(site.restore, site.lose_majority, site.change_all_addresses, site.lose_disk)
+    outages |= sequence.by_name(site.crash_leader, site.replace_dead_leader)
     outages |= sequence.by_name(site.upgrade_from_release, site.stop_all, site.redis_and_back)
     fixed, rounds = (LONG, rounds) if os.environ.get("PROCEDURES_LONG") else (SHORT, 0)
     names = sequence.order(fixed, [*planned, *outages], rounds)

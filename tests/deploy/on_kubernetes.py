@@ -17,17 +17,15 @@ from kubelet import Kubelet
 from network import Network
 from probes import new_clients, stored_pushes
 from release import AT_NODE, INSTALL, UPGRADE, fetch, follow_refusal, refused_upgrade
-from sandbox import ROOT, attempt, expect, refusal, run, step, wait_for
+from sandbox import ROOT, expect, refusal, run, step, wait_for
 from sequence import Data
 
 # Each kind of recovery follows the other one and itself, and five nodes go through a restore.
 ORDER = """restore lose_majority more_nodes larger_volumes restore fewer_nodes upgrade other_class upgrade
-    drain_machine slow_restarts overdue_upgrade lose_volume rescue lose_majority lose_volume_and_store
-    rescue_after_recovery"""
+    drain_machine lose_volume lose_majority"""
 
-# Seconds for which DNS keeps a former address: the most that the page allows for stored pushes, and
-# the most that the chart allows for the majority.
-SHORT_CACHE, LONG_CACHE = 5, 30
+# Seconds for which DNS keeps a former address: the most that the chart allows.
+NAME_CACHE = 30
 
 # Seconds without a majority: more than a gateway waits for a sign of life from an event stream.
 OUTAGE = 40
@@ -41,8 +39,6 @@ class Release:
 
     def __init__(self, kubelet: Kubelet) -> None:
         self.kubelet, self.numbers = kubelet, itertools.count(1)
-        # The last node restarts together with the gateways, and the first one after them.
-        self.store_places = itertools.cycle((max, min))
         self.at_node = AT_NODE
         self.at_gateway = ["kubectl", "exec", "deployment/switchboard-gateway", "--", "/switchboard"]
 
@@ -61,9 +57,6 @@ class Release:
         manual.follow(self.page, heading, examples)
         story.voters(self, nodes)
 
-    def put_store_on(self, ordinal: int) -> None:
-        run(*self.at_node, "messages", "store", "--node", str(self.ids()[ordinal]))
-
     def more_nodes(self, data: Data) -> None:
         if len(self.ids()) == 5:
             self.fewer_nodes(data)
@@ -76,7 +69,6 @@ class Release:
         if len(self.ids()) == 3:
             self.more_nodes(data)
         members = self.ids()
-        self.put_store_on(4)
         self.follow("Fewer nodes", 3)
         expect(self.ids().items() < members.items(), "other nodes than the first three remain")
 
@@ -96,13 +88,11 @@ class Release:
         step(f"{len(answers)} stored pushes took at most {max(answer.seconds for answer in answers):.1f} s")
 
     def upgrade(self, data: Data) -> None:
-        self.put_store_on(next(self.store_places)(self.ids()))
         with self.unnoticed(data):
             self.renew_image("Upgrade", {})
 
     def drain_machine(self, data: Data) -> None:
-        """Evicts the node with the store together with a gateway, whose clients wait for the store."""
-        self.put_store_on(2)
+        """Evicts a node together with a gateway."""
         count, before = len(self.ids()), self.processes()
         gateway = next(pod.name for pod in self.kubelet.running() if "-gateway-" in pod.name)
         for budget in ("switchboard-node", "switchboard-gateway"):
@@ -112,28 +102,6 @@ class Release:
             self.kubelet.api.evict(gateway)
             wait_for("two new pods", lambda: len(before - self.processes()) == len(self.processes() - before) == 2)
             story.voters(self, count)
-
-    @contextmanager
-    def long_cache(self) -> Iterator[None]:
-        self.kubelet.name_lag = LONG_CACHE
-        yield
-        self.kubelet.name_lag = SHORT_CACHE
-
-    def slow_restarts(self, data: Data) -> None:
-        self.put_store_on(1)
-        members = self.ids()
-        with self.long_cache(), self.unnoticed(data):
-            self.renew_image("Slow restarts", {"--node ID": f"--node {members[2]}", "'=3": f"'={len(members)}"})
-
-    def overdue_upgrade(self, data: Data) -> None:
-        """The store returns late. Stored pushes fail with the cause, and nothing else suffers."""
-        self.put_store_on(2)
-        with self.long_cache(), data.load.judged(moves_all=False), stored_pushes(self, data.messages) as answers:
-            self.renew_image("Upgrade", {})
-        failures = [answer for answer in answers if answer.status not in (0, 200, 202)]
-        expect(failures and failures[0].seconds > 10, f"no stored push has waited in vain: {failures[:3]}")
-        unclear = [answer for answer in failures if answer.status != 503 or "message store" not in answer.body]
-        expect(not unclear, f"stored pushes failed with {unclear[:3]}")
 
     def larger_volumes(self, _: Data) -> None:
         count, before, size = len(self.ids()), self.processes(), f"{20 + next(self.numbers)}Gi"
@@ -148,7 +116,6 @@ class Release:
         expect(dict(members.items() - self.ids().items()).keys() == {ordinal}, f"not just node {ordinal} was replaced")
 
     def other_class(self, _: Data) -> None:
-        """Replaces all volumes, so the store leaves at least one of them."""
         name = f"class-{next(self.numbers)}"
         self.kubelet.api.add_storage_class(name)
         follow_refusal(refused_upgrade("Replace a volume", f"--set=nodes.storage.className={name}"))
@@ -159,40 +126,10 @@ class Release:
             expect(claim["spec"]["storageClassName"] == name, f"a claim has its former class: {claim}")
 
     def lose_volume(self, _: Data) -> None:
-        self.put_store_on(2)
         self.renew_volume("Lost volume", 1)
-
-    def lose_volume_and_store(self, data: Data) -> None:
-        self.put_store_on(1)
-        self.renew_volume("Lost volume", 1)
-        data.messages.lose()
 
     def folder(self) -> str:
         return str(self.kubelet.api.get("configmaps/switchboard-nodes")["data"]["dataDir"])
-
-    def rescue_from(self, folder: str, data: Data) -> None:
-        self.follow("Rescue messages", len(self.ids()), {"/data/directory": f"/data/{folder}"})
-        data.return_to(data.backup())
-
-    def rescue(self, data: Data) -> None:
-        """Removes the node with the store while no machine takes its pod."""
-        self.put_store_on(1)
-        count = len(self.ids())
-        self.kubelet.can_place = lambda _: False
-        run("kubectl", "delete", "pod", "switchboard-node-1")
-        removal = attempt(*self.at_node, "members", "remove", "switchboard-node-1")
-        expect(removal.returncode == 0 and "keep its data directory" in removal.stdout + removal.stderr, str(removal))
-        self.kubelet.expected_exits["switchboard-node-1"] = "at its next start it joins as a new node"
-        self.kubelet.can_place = lambda _: True
-        story.voters(self, count)
-        self.rescue_from(self.folder(), data)
-
-    def rescue_after_recovery(self, data: Data) -> None:
-        """Recovers from node 0, although node 1 has the store."""
-        self.put_store_on(1)
-        folder = self.folder()
-        self.begin_anew("Lost majority", len(self.ids()), story.cluster(self)["cluster_id"])
-        self.rescue_from(folder, data)
 
     def begin_anew(self, heading: str, nodes: int, former_id: str) -> None:
         self.follow(heading, nodes)
@@ -206,7 +143,6 @@ class Release:
         data.return_to(backup)
 
     def lose_majority(self, data: Data) -> None:
-        self.put_store_on(0)
         lost, former_id = [f"switchboard-node-{n}" for n in self.ids() if n], story.cluster(self)["cluster_id"]
         run("kubectl", "delete", "pvc", *(f"data-{pod}" for pod in lost), "--wait=false")
         run("kubectl", "delete", "pod", *lost)
@@ -218,6 +154,7 @@ class Release:
             time.sleep(1)
         expect(sum(map(len, data.load.gateways.values())) == moves, "a client lost its connection")
         self.begin_anew("Lost majority", len(lost) + 1, former_id)
+        data.return_to(data.backup())
 
 
 def reinstall(site: Release, data: Data) -> None:
@@ -239,7 +176,7 @@ def test(program: Path) -> None:
     network, api = Network(), ControlPlane()
     api.enter("chat")
     site = Release(Kubelet(api, network, switchboard_image(program)))
-    site.kubelet.name_lag = SHORT_CACHE
+    site.kubelet.name_lag = NAME_CACHE
     manual.intercept("kubectl", site.kubelet.kubectl_exec, "exec")
     Path("deploy").symlink_to(ROOT / "deploy")
     manual.follow(site.page, "Install")
@@ -247,10 +184,9 @@ def test(program: Path) -> None:
     os.environ["CLIENT_TRANSPORTS"] = "websocket,sse"
     data = Data(site, story.start(site))
     manual.follow(site.page, "Message store")
-    planned = sequence.by_name(site.more_nodes, site.fewer_nodes, site.upgrade, site.slow_restarts)
+    planned = sequence.by_name(site.more_nodes, site.fewer_nodes, site.upgrade)
     planned |= sequence.by_name(site.larger_volumes, site.other_class, site.lose_volume, site.drain_machine)
-    outages = sequence.by_name(site.overdue_upgrade, site.lose_volume_and_store, site.restore, site.lose_majority)
-    outages |= sequence.by_name(site.rescue, site.rescue_after_recovery)
+    outages = sequence.by_name(site.restore, site.lose_majority)
     rounds = 1 if os.environ.get("PROCEDURES_LONG") else 0
     sequence.perform(sequence.order(ORDER, [*planned, *outages], rounds), planned, outages, data)
     reinstall(site, data)

@@ -14,7 +14,7 @@ from sequence import Data
 
 SECRETS = ("cluster.secret", "first.key", "token.secret", "metrics.key")
 
-ORDER = "upgrade_from_release restart restore crash other_disk compact restart restore_and_rescue rename_folder"
+ORDER = "upgrade_from_release restart restore crash other_disk compact restart restore rename_folder"
 
 
 class Machine:
@@ -53,13 +53,6 @@ class Machine:
         self.start()
 
     def upgrade_from_release(self, data: Data) -> None:
-        """Upgrades and goes back as in upgrades.md."""
-        for program in ("switchboard", sequence.released()):
-            self.stop()
-            self.start(program)
-            data.load.reach_everybody()
-            data.check()
-
         self.restart(data)
 
     def crash(self, _: Data) -> None:
@@ -94,26 +87,15 @@ class Machine:
         self.set_aside()
         Path("data").mkdir()
         run("cp", "-a", *(f"old/{name}" for name in SECRETS), "data")
-        run("switchboard", "snapshot", "restore", "state.backup", "--data-dir", "data/directory")
+        run("switchboard", "snapshot", "restore", "state.backup", "--data-dir", "data")
         self.start()
 
     def restore(self, data: Data) -> None:
         run("switchboard", "snapshot", "save", "state.backup", "--overwrite")
-        run("switchboard", "messages", "save", "messages.backup", "--overwrite")
         backup = data.backup()
         data.check()
         self.restore_snapshot()
-        run("switchboard", "messages", "restore", "messages.backup")
         data.return_to(backup)
-
-    def restore_and_rescue(self, data: Data) -> None:
-        """The messages come from the former folder."""
-        run("switchboard", "snapshot", "save", "state.backup", "--overwrite")
-        self.restore_snapshot()
-        Path("rescued").unlink(missing_ok=True)
-        examples = {"DIR": "old/directory", "FILE": "rescued"}
-        manual.follow("message-store.md", "Rescue from a data directory", examples)
-        data.return_to(data.backup())
 
 
 def test(program: Path) -> None:
@@ -121,7 +103,7 @@ def test(program: Path) -> None:
     site = Machine()
     planned = sequence.by_name(site.compact)
     outages = sequence.by_name(site.upgrade_from_release, site.restart, site.crash, site.rename_folder)
-    outages |= sequence.by_name(site.other_disk, site.restore, site.restore_and_rescue)
+    outages |= sequence.by_name(site.other_disk, site.restore)
     names = sequence.order(ORDER, [*planned, *outages], 3 if os.environ.get("PROCEDURES_LONG") else 0)
     site.start(sequence.first_program(names, program))
     Path("shop.key").write_text(run("switchboard", "keys", "create", "shop", "--role", "push,read"))

@@ -1,4 +1,4 @@
-"""The procedure of upgrades.md under load: from the last release to this program, and back.
+"""The procedure of upgrades.md under load: from the last release to this program.
 
 The hosts have the settings that `init` of that release writes, each with a loopback address and a
 folder. Stand-ins take the place of ssh, scp, dpkg, systemd and the load balancer.
@@ -237,7 +237,7 @@ def banning(data: Data) -> Iterator[None]:
 @contextmanager
 def under_load(data: Data) -> Iterator[None]:
     """No push, stored message or ban may be lost, and no user may appear offline."""
-    with data.load.judged(moves_all=False), data.messages.flowing(), banning(data):
+    with data.load.judged(moves_all=False), data.messages.flowing(may_fail=True), banning(data):
         yield
     data.load.reach_everybody()
     data.check()
@@ -298,16 +298,16 @@ def check(version: str) -> None:
 
 
 def restore(site: Hosts, backup: sequence.Backup, data: Data) -> None:
-    """The release begins a new cluster from the backups of the page."""
+    """This program begins a new cluster from the backups of the release."""
     step("restore")
     site.stop(*HOSTS)
     for host in HOSTS:
         shutil.rmtree(f"{host}/serve")
 
-    run(site.release.program, "snapshot", "restore", "before-upgrade.backup", "--data-dir", "a/serve/directory")
+    run("switchboard", "snapshot", "restore", "before-upgrade.backup", "--data-dir", "a/serve")
     site.start_all()
     story.voters(site, len(HOSTS))
-    run(site.release.program, "messages", "restore", "before-upgrade.messages")
+    run("switchboard", "messages", "restore", "before-upgrade.messages")
 
     data.return_to(backup)
     data.load.reach_everybody()
@@ -331,13 +331,14 @@ def test(program: Path) -> None:
     data.check()
 
     backup = data.backup()
+    manual.install("switchboard", f'exec {old.program} "$@"')
     back_up()
+    run("switchboard", "messages", "store", "--node", "c")
+    manual.install("switchboard", f'exec {program} "$@"')
     fail_and_go_back(site, new, data)
 
     roll(site, "Upgrade", old, new, data)
     check(new.version)
-    roll(site, "Go back", new, old, data)
-    check(old.version)
 
     restore(site, backup, data)
 

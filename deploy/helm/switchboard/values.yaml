@@ -25,8 +25,8 @@ podSecurityContext:
   runAsGroup: 65532
   fsGroup: 65532
 
-# Store for the messages of message rules. The engine is `embedded`, a file on the volume of one
-# node, unless `redisSecret` is set. `switchboard messages store` shows its node, state and room.
+# Store for the messages of message rules. The engine is `embedded`, a file on the volume of each
+# node, unless `redisSecret` is set. `switchboard messages store` shows its state and room.
 messageStore:
   # Secret with the URL of Redis or Valkey, and the key of the URL in that Secret.
   redisSecret: ""
