@@ -208,7 +208,7 @@ fn keys_of_streams_outlast_rules_and_restores_but_not_their_app() {
             replica.apps().count(),
             replica.store()
         ),
-        (None, 0, Some(STORE))
+        (None, 0, Some(StoreChoice::new(StoreChoice::NOBODY, false)))
     );
     put(&mut directory, rule(&name, "*", 1)).unwrap();
     assert_ne!(key(&directory).unwrap(), first);

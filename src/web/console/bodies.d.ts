@@ -362,13 +362,6 @@ export interface components {
             revision: number;
             role: components["schemas"]["MemberRole"];
         };
-        MemberRemoved: {
-            id: number;
-            message?: string;
-            messages_kept?: boolean;
-            revision: number;
-            role: components["schemas"]["MemberRole"];
-        };
         MemberRole: "learner" | "voter" | "removed";
         MemberRuleInfo: {
             grace_ms: number;
@@ -401,10 +394,9 @@ export interface components {
             file_bytes: number;
             file_bytes_before: number;
         };
-        MessageStoreMoved: {
-            engine: components["schemas"]["StoreEngine"];
-            message?: string;
-            node: number;
+        MessageStoreDetails: {
+            engine: components["schemas"]["StoreEngine"] | null;
+            node: number | null;
         };
         MessageStoreReport: {
             bytes?: number;
@@ -652,7 +644,7 @@ export interface components {
             users: number;
         };
         StoreEngine: "embedded" | "redis";
-        StoreState: "ready" | "paused" | "full" | "unavailable" | "unknown";
+        StoreState: "ready" | "full" | "unavailable" | "unknown";
         StoredMessageBody: {
             at: string;
             data?: unknown;
@@ -891,7 +883,6 @@ export type LogoutAnswer = components['schemas']['LogoutAnswer'];
 export type LostGateway = components['schemas']['LostGateway'];
 export type Member = components['schemas']['Member'];
 export type MemberAnswer = components['schemas']['MemberAnswer'];
-export type MemberRemoved = components['schemas']['MemberRemoved'];
 export type MemberRole = components['schemas']['MemberRole'];
 export type MemberRuleInfo = components['schemas']['MemberRuleInfo'];
 export type MemberRuleList = components['schemas']['MemberRuleList'];
@@ -899,7 +890,7 @@ export type MessagePage = components['schemas']['MessagePage'];
 export type MessageRuleDetails = components['schemas']['MessageRuleDetails'];
 export type MessageRuleList = components['schemas']['MessageRuleList'];
 export type MessageStoreCompacted = components['schemas']['MessageStoreCompacted'];
-export type MessageStoreMoved = components['schemas']['MessageStoreMoved'];
+export type MessageStoreDetails = components['schemas']['MessageStoreDetails'];
 export type MessageStoreReport = components['schemas']['MessageStoreReport'];
 export type MessagesDeleted = components['schemas']['MessagesDeleted'];
 export type MessagesRestored = components['schemas']['MessagesRestored'];

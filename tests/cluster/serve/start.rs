@@ -74,7 +74,7 @@ async fn a_missing_secret_is_named_and_never_created() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_into_the_wrong_folder_begins_no_empty_cluster() {
+async fn a_restore_takes_the_data_directory_of_a_host() {
     let mut cluster = Cluster::for_hosts();
     cluster.start_hosts().await;
     let api = cluster.host(1).api();
@@ -97,11 +97,7 @@ async fn a_restore_into_the_wrong_folder_begins_no_empty_cluster() {
         data.to_str().unwrap(),
     ];
     assert_eq!(cluster.verb(&restore).await.code, 0);
-    assert_eq!(cluster.host_mut(1).run_again().await, 2);
-    assert!(cluster.host(1).log().contains("move the file `seed`"));
 
-    std::fs::create_dir(data.join("directory")).unwrap();
-    std::fs::rename(data.join("seed"), data.join("directory/seed")).unwrap();
     cluster.start_hosts().await;
     assert_eq!(cluster.read("/v1/bans").await["bans"][0]["user"], "mallory");
 }

@@ -4,7 +4,8 @@ use axum::http::Method;
 use serde_json::{Value, json};
 
 use super::clients::{connect, position, push, start};
-use crate::harness::eventually;
+use super::redis::{PORT, Redis};
+use crate::harness::{Cluster, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rules_and_the_field_store_decide_what_is_stored() {
@@ -107,7 +108,12 @@ async fn a_repeated_push_keeps_its_position_and_a_list_has_one_for_each_user() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_the_store_a_stored_push_fails_and_clients_wait_for_it() {
-    let mut cluster = crate::harness::Cluster::start(3, 0).await;
+    let mut cluster = Cluster::found(1);
+    let Some(redis) = Redis::start(&cluster, PORT, "", None).await else {
+        return;
+    };
+    cluster.environment.push(redis.setting("sender"));
+    cluster.start_all(&[], 0).await;
     cluster.start_steady_gateways(1).await;
     let (http, api) = (cluster.http.clone(), cluster.gateway("gw-1").api());
     http.send(
@@ -140,10 +146,7 @@ async fn without_the_store_a_stored_push_fails_and_clients_wait_for_it() {
         eventually("the store takes a message", attempt).await
     };
     let (since, _) = (stored(1).await, stored(2).await);
-    let node = http.get(&api, "/v1/message-store").await.body["node"]
-        .as_u64()
-        .unwrap();
-    cluster.nodes.get_mut(&node).unwrap().kill();
+    redis.ask::<()>("ACL SETUSER sender -eval -evalsha").await;
     let (mut alice, _) =
         connect(&cluster, "gw-1", &format!("user=alice&inbox_since={since}")).await;
     let refused = store(3).await;
@@ -165,7 +168,7 @@ async fn without_the_store_a_stored_push_fails_and_clients_wait_for_it() {
         200
     );
     assert_eq!(alice.expect_push().await, "plain");
-    cluster.nodes.get_mut(&node).unwrap().restart().await;
+    redis.ask::<()>("ACL SETUSER sender +eval +evalsha").await;
     assert_eq!(alice.expect_push().await, 2);
     assert_eq!(alice.frame("synced").await["recovered"], true);
     stored(4).await;

@@ -221,7 +221,7 @@ async fn a_cluster_with_tls_and_users_leads_through_a_failover() {
             PORT + 1
         )
     };
-    let certificate = format!("?{}", tls.parameters);
+    let certificate = format!("?accept_loss=true&{}", tls.parameters);
     use_store(&mut cluster, url("hush", &certificate));
     cluster.start_all(&[], 1).await;
     open_store(&cluster).await;

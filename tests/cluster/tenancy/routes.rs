@@ -395,19 +395,15 @@ impl Visit<'_> {
 
     async fn closes(&mut self, cluster: &Cluster) {
         self.id.clone_from(&self.tenant.alice.id);
-        assert_eq!(
-            self.send("POST /v1/users/{user}/logout", Value::Null, 200)
-                .await["user"],
-            "alice"
-        );
         self.hidden("DELETE /v1/connections/{id}", Value::Null)
             .await;
-        for (route, status) in [
-            ("DELETE /v1/connections/{id}", 204),
-            ("POST /v1/users/{user}/disconnect", 200),
+        for (route, status, code) in [
+            ("DELETE /v1/connections/{id}", 204, 4003),
+            ("POST /v1/users/{user}/disconnect", 200, 4003),
+            ("POST /v1/users/{user}/logout", 200, 4001),
         ] {
             self.send(route, Value::Null, status).await;
-            self.tenant.alice.expect_close(4003).await;
+            self.tenant.alice.expect_close(code).await;
             self.send("HEAD /v1/users/{user}", Value::Null, 404).await;
             self.tenant.alice = connect(cluster, self.tenant.app).await;
         }

@@ -171,28 +171,13 @@ fn a_dead_or_loading_node_gets_one_finding_and_users_are_reached() {
 }
 
 #[test]
-fn a_dead_node_with_the_message_store_gets_one_finding_also_after_a_stored_push() {
-    let counts =
-        json!({ "delivered": 0, "offline": 0, "missed": 0, "failed": 0, "unavailable": 1 });
-    let facts = healthy().with_pushes(&json!({ "intervals": [counts] }));
-    assert_eq!(
-        facts.with_dead(&[3]).with_dead_store().screen(),
-        [
-            "Stored pushes fail",
-            "Stored messages are down: node 3 (n3) has the store, and does not answer"
-        ]
-    );
-
+fn a_lost_majority_is_the_only_finding_also_with_the_embedded_store() {
     let findings = healthy()
         .with_dead(&[2, 3])
         .with_dead_store()
         .diagnosis()
         .findings;
-    assert!(
-        findings[0]
-            .text
-            .contains("because node 3 has the message store")
-    );
+    assert!(findings[0].text.contains("Stored pushes fail."));
     assert_eq!(findings.len(), 1);
 }
 
