@@ -46,6 +46,11 @@ pub(crate) fn own_leadership(
     })
 }
 
+/// Whether this member has seen no later vote than that of a leadership.
+pub(crate) fn is_latest(raft: &OpenRaft, leadership: &Leadership) -> bool {
+    raft.server_metrics().borrow_watched().vote.leader_id == leadership.leader
+}
+
 /// Whether this member leads, as far as it knows.
 pub(crate) fn leads(raft: &OpenRaft) -> bool {
     raft.server_metrics().borrow_watched().state == ServerState::Leader

@@ -23,7 +23,7 @@ use crate::data_dir::file_check::FileCheck;
 use crate::disk::pressure::Shortage;
 use crate::disk::space::Space;
 use crate::elections;
-use crate::leadership::{Leadership, leads};
+use crate::leadership::{Leadership, is_latest, leads};
 use crate::log::{LogCloser, LogReader};
 use crate::machine::StateMachine;
 use crate::membership;
@@ -368,6 +368,12 @@ impl Raft {
     /// never a clock.
     pub async fn read_index(&self) -> Result<u64, ReadError> {
         self.inner.reads.index().await
+    }
+
+    /// Whether a majority confirms this leadership after the call began. All that was acknowledged
+    /// before is applied then. [`Self::read_index`] alone also succeeds by way of a later leader.
+    pub async fn confirm(&self, leadership: &Leadership) -> bool {
+        self.read_index().await.is_ok() && is_latest(&self.inner.raft, leadership)
     }
 
     /// Waits until `index` is applied here, for at most `within`.

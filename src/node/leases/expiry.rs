@@ -156,7 +156,7 @@ impl Expiry {
             leadership
         };
 
-        let confirmed = self.raft.read_index().await.is_ok();
+        let confirmed = self.raft.confirm(&leadership).await;
         let overdue = {
             let mut table = self.leases.table();
             // A longer gap is a stall that the self-check has yet to notice. It extends the leases

@@ -474,13 +474,11 @@ pub(super) async fn acknowledge(
     let renewed = &renewed;
 
     let answer_renewals = move |waiting: Vec<Renewal>| async move {
-        // A read also succeeds on a follower, and names no term. It confirms a leadership only if
-        // that is the same before the read and, as `settle` checks, after it.
+        // The table may learn late that another node leads, so the log has to confirm its term.
         let leadership = leases.table().leadership.clone();
-        let confirmed = if raft.read_index().await.is_ok() {
-            leadership.as_ref()
-        } else {
-            None
+        let confirmed = match &leadership {
+            Some(own) if raft.confirm(own).await => Some(own),
+            _ => None,
         };
 
         let directory = state.read();

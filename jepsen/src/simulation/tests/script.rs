@@ -238,6 +238,17 @@ impl Script {
         }
     }
 
+    /// Breaks or restores all links between two groups of processes.
+    pub(super) fn set_cut(&self, ones: &[Process], others: &[Process], is_cut: bool) {
+        let network = &self.run.cluster.network;
+        for one in ones {
+            for other in others {
+                network.set_cut(self.host(*one), self.host(*other), is_cut);
+                network.set_cut(self.host(*other), self.host(*one), is_cut);
+            }
+        }
+    }
+
     /// Resets all streams between two processes.
     pub(super) fn reset_streams(&self, one: Process, other: Process) {
         self.run
@@ -402,7 +413,7 @@ impl Script {
 
 impl Process {
     /// Index among the nodes, or among the gateways.
-    fn index(self) -> usize {
+    pub(super) fn index(self) -> usize {
         let (Node(number) | Gateway(number)) = self;
         number - 1
     }
