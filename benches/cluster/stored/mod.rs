@@ -51,7 +51,7 @@ impl Service {
         let cluster = Cluster::start_with(|_| {
             vec![(
                 "SWITCHBOARD_MESSAGE_STORE".to_owned(),
-                format!("redis://{address}"),
+                format!("redis://{address}?accept_loss=true"),
             )]
         })
         .await;

@@ -28,6 +28,11 @@ const RETRY_TIME_MIN: Duration = Duration::from_millis(200);
 /// Time in which a former leader that still runs learns the fate of its last entry, and answers.
 const SETTLED_WITHIN: Duration = Duration::from_millis(600);
 
+/// The same for a leader that has left a request without an answer for [`SILENT_AFTER`]. It is most
+/// likely frozen or cut off, and the next push of the caller waits for this one.
+const SILENT_SETTLED_WITHIN: Duration = Duration::from_millis(150);
+const SILENT_AFTER: Duration = Duration::from_secs(1);
+
 /// Sender of requests.
 #[derive(Debug)]
 pub(super) struct Caller {
@@ -133,10 +138,19 @@ impl Caller {
             () = self.replaced(choice) => return Err(StoreError::no_leader(node)),
         };
         let given_up = async {
+            let sent = Instant::now();
             self.replaced(choice).await;
-            if !is_repeatable(operation) {
-                sleep(SETTLED_WITHIN).await;
+            if is_repeatable(operation) {
+                return;
             }
+
+            let is_silent = sent.elapsed() >= SILENT_AFTER;
+            sleep(if is_silent {
+                SILENT_SETTLED_WITHIN
+            } else {
+                SETTLED_WITHIN
+            })
+            .await;
         };
         tokio::select! {
             biased;

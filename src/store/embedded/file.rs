@@ -34,6 +34,10 @@ const CACHE_BYTES: usize = 32 << 20;
 /// Bytes of writes between two syncs. A sync of more would delay the flushes of the log.
 const SYNC_BYTES: usize = 4 << 20;
 
+/// The same for large values. Small ones share their pages, so rare syncs write less in all. Large
+/// ones do not, and in a flood of them each flush of the log waits behind a sync.
+const SYNC_LARGE_BYTES: usize = 512 << 10;
+
 /// Bytes that each commit counts for. The pages that it frees are reused only after a sync.
 const COMMIT_BYTES: usize = 8 << 10;
 
@@ -45,6 +49,7 @@ pub(super) struct StoreFile {
     /// Room of each app, as of the next commit.
     pub(super) ledger: Ledger,
     unsynced: usize,
+    unsynced_large: usize,
 }
 
 /// Transaction that waits for its commit or its abort.
@@ -116,6 +121,7 @@ impl StoreFile {
             state,
             ledger: Ledger::default(),
             unsynced: 0,
+            unsynced_large: 0,
         };
 
         let transaction = file.database.begin_write()?;
@@ -146,6 +152,7 @@ impl StoreFile {
             table: transaction.open_table(TABLE)?,
             state: &mut self.state,
             ledger: &mut self.ledger,
+            large_bytes: &mut self.unsynced_large,
             writes: Some(&mut writes),
         })?;
 
@@ -208,6 +215,7 @@ impl StoreFile {
             table: transaction.open_table(TABLE)?,
             state: &mut self.state,
             ledger: &mut self.ledger,
+            large_bytes: &mut self.unsynced_large,
             writes: None,
         })?;
         self.finish(transaction, bytes)
@@ -229,10 +237,11 @@ impl StoreFile {
             .insert(STATE_KEY, &*encode(&self.state))?;
 
         self.unsynced += bytes + COMMIT_BYTES;
-        if self.unsynced < SYNC_BYTES {
+        if self.unsynced < SYNC_BYTES && self.unsynced_large < SYNC_LARGE_BYTES {
             transaction.set_durability(Durability::None)?;
         } else {
             self.unsynced = 0;
+            self.unsynced_large = 0;
         }
         Ok(transaction.commit()?)
     }

@@ -9,11 +9,16 @@ use super::writes::Write;
 /// Bytes that a record takes beside its key and value.
 pub(super) const RECORD_OVERHEAD: u64 = 16;
 
+/// Size of a page of the database.
+const PAGE_BYTES: usize = 4 << 10;
+
 /// Table of a write transaction, which keeps [`FileState::bytes`] and the [`Ledger`] up to date.
 pub(super) struct Records<'a> {
     pub(super) table: Table<'a, Raw, Raw>,
     pub(super) state: &'a mut FileState,
     pub(super) ledger: &'a mut Ledger,
+    /// Size of the values since the last sync that fill pages of their own.
+    pub(super) large_bytes: &'a mut usize,
     /// Writes so far, if other nodes have to repeat them.
     pub(super) writes: Option<&'a mut Vec<u8>>,
 }
@@ -21,6 +26,9 @@ pub(super) struct Records<'a> {
 impl Records<'_> {
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         self.note(Write::Put { key, value });
+        if value.len() > PAGE_BYTES {
+            *self.large_bytes += value.len();
+        }
 
         let former = self.table.insert(key, value)?;
         let former = former.as_ref().map(|former| former.value());

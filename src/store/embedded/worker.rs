@@ -29,7 +29,7 @@ use super::single_copy::SingleCopy;
 const GATHER_FOR: Duration = Duration::from_millis(100);
 
 /// Size of the entries that a follower repeats in one commit.
-const FOLLOW_BYTES: usize = 2 << 20;
+const FOLLOW_BYTES: usize = 512 << 10;
 
 /// Longest wait for a thread that is closing the file.
 const UNLOCKED_WITHIN: Duration = Duration::from_secs(5);
