@@ -7,7 +7,7 @@ use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use switchboard_deadline::Deadline;
-use tokio::sync::Semaphore;
+use tokio::sync::{RwLock, RwLockWriteGuard, Semaphore};
 
 use crate::apply::OpenRaft;
 use crate::counters::{ReplicaCounters, count};
@@ -99,6 +99,8 @@ impl ProposeError {
 pub(crate) struct Proposals {
     in_flight: Arc<Semaphore>,
     bytes_in_flight: Arc<Semaphore>,
+    /// Shared by each proposal until it has its outcome.
+    undecided: RwLock<()>,
     bytes_max: usize,
     within: Duration,
 }
@@ -108,6 +110,7 @@ impl Proposals {
         Proposals {
             in_flight: Arc::new(Semaphore::new(limits.proposals_in_flight)),
             bytes_in_flight: Arc::new(Semaphore::new(limits.proposal_bytes_in_flight)),
+            undecided: RwLock::new(()),
             bytes_max: limits.entry_bytes_max,
             within: limits.proposal_within,
         }
@@ -135,6 +138,7 @@ impl Proposals {
             return Err(ProposeError::Stopped);
         }
 
+        let _undecided = self.undecided.read().await;
         let (reply, answer) = ProposalResponder::new(permits);
         let mut write = raft.write(Data(data)).responder(reply);
         if let Some(leadership) = leadership {
@@ -150,6 +154,12 @@ impl Proposals {
             index: written.log_id.index,
             reply: written.data,
         })
+    }
+
+    /// Waits for the outcomes of all proposals in flight. Later ones wait from the start of this
+    /// call until the guard is dropped.
+    pub(crate) async fn pause(&self) -> RwLockWriteGuard<'_, ()> {
+        self.undecided.write().await
     }
 
     /// Permits for one more proposal, unless a limit is reached.

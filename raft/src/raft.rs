@@ -115,7 +115,7 @@ struct Inner {
     server: Arc<Server>,
     snapshots: Arc<Snapshots>,
     reads: Reads,
-    proposals: Proposals,
+    proposals: Arc<Proposals>,
     members: Arc<Members>,
     exit_reason: watch::Receiver<Option<ExitReason>>,
     load_failure: watch::Receiver<Option<String>>,
@@ -218,10 +218,12 @@ impl Raft {
         let member = local.clone();
         tasks.spawn(async move { compaction.run(&member.limits, &member.lagging).await });
 
+        let proposals = Arc::new(Proposals::new(&local.limits));
         let members = Members::new(
             raft.clone(),
             local.clone(),
             links,
+            proposals.clone(),
             progress.clone(),
             leadership.clone(),
             tasks.clone(),
@@ -267,7 +269,6 @@ impl Raft {
             accept_limits: AcceptLimits::new(&local.limits),
         };
 
-        let proposals = Proposals::new(&local.limits);
         let inner = Inner {
             raft,
             local,

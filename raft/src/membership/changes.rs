@@ -43,6 +43,7 @@ use crate::leadership::{Leadership, leader_of};
 use crate::net::frame::{JoinAnswer, JoinMessage, Purpose, Refusal};
 use crate::net::link::{Destination, Link, LinkError, LinkPool};
 use crate::net::local_member::LocalMember;
+use crate::propose::Proposals;
 use crate::settings::{Addresses, NodeId};
 use crate::stalls::Stall;
 use crate::tasks::Tasks;
@@ -96,6 +97,7 @@ pub(crate) struct Members {
     pub(super) raft: OpenRaft,
     pub(super) local: Arc<LocalMember>,
     pub(crate) links: Arc<LinkPool>,
+    proposals: Arc<Proposals>,
     pub(super) progress: Arc<Progress>,
     leadership: watch::Receiver<Option<Leadership>>,
     tasks: Tasks,
@@ -108,6 +110,7 @@ impl Members {
         raft: OpenRaft,
         local: Arc<LocalMember>,
         links: Arc<LinkPool>,
+        proposals: Arc<Proposals>,
         progress: Arc<Progress>,
         leadership: watch::Receiver<Option<Leadership>>,
         tasks: Tasks,
@@ -116,6 +119,7 @@ impl Members {
             raft,
             local,
             links,
+            proposals,
             progress,
             leadership,
             tasks,
@@ -864,11 +868,22 @@ impl Members {
             .leader_id
             .term;
 
+        // A leader that then stops or is removed would never learn the fate of its last entries.
+        let is_stalled = self.local.stalls.of(self.local.id).is_some();
+        let patience = if is_stalled {
+            Duration::ZERO
+        } else {
+            self.silence_max()
+        };
+        let pause = Deadline::after(patience).limit(self.proposals.pause());
+        let pause = pause.await;
+
         self.raft
             .trigger()
             .transfer_leader(to)
             .await
             .map_err(|_| ChangeError::Stopped)?;
+        drop(pause);
 
         let successor = transfer::await_successor(self.raft.clone(), self.local.clone(), term, to);
         self.tasks

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
 use super::LastValue;
 use super::links::{Dialer, Links};
 use crate::simulation::{self, Disk};
-use crate::{Addresses, LogEngine, NodeId, Raft, Settings, StateMachine};
+use crate::{Addresses, LogEngine, NodeId, ProposalEffect, Raft, Settings, StateMachine};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -322,6 +323,48 @@ async fn leadership_is_handed_over_on_slow_disks_far_apart() {
     world.nodes[&leader].transfer_leader(to).await.unwrap();
     assert_eq!(world.leader_without(&[leader]).await.0, to);
     assert_eq!(world.term(), term + 1, "one election is enough");
+}
+
+/// A leader that is removed hears nothing from its successor.
+#[tokio::test(start_paused = true)]
+async fn a_leader_knows_the_outcome_of_its_proposals_before_it_hands_over() {
+    for lead_ms in 0..12 {
+        let world = SimulatedCluster::start(Plan {
+            flush: ms(5),
+            round_trip: ms(4),
+            ..NEARBY
+        })
+        .await;
+        let (leader, _) = world.leader().await;
+        world.calm_down().await;
+        let raft = &world.nodes[&leader];
+        let term = raft.term();
+
+        let propose = async || loop {
+            if let Err(error) = raft.propose(Bytes::from_static(b"value")).await {
+                return error;
+            }
+        };
+        let transfer = async {
+            sleep(ms(lead_ms)).await;
+            let _ = raft.transfer_leader(1 + leader % 3).await;
+        };
+        let cut = async {
+            while raft.term() == term {
+                sleep(MS).await;
+            }
+            world.links.cut(leader, 1..=3);
+        };
+        let proposers = (0..8).map(async |index| {
+            sleep(ms(index)).await;
+            propose().await
+        });
+        let (errors, (), ()) = tokio::join!(join_all(proposers), transfer, cut);
+
+        for error in errors {
+            assert_eq!(error.applied(), ProposalEffect::No, "{lead_ms} ms: {error}");
+        }
+    }
 }
 
 /// The only member that the leader still reaches is needed to elect another leader.
