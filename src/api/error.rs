@@ -252,7 +252,7 @@ impl From<PushRefused> for Error {
                 Self::new(ErrorCode::Timeout, message).applied(Applied::Unknown)
             }
             PushRefused::NotStored(NotStored::Store(failure)) => Self::of_store(&failure),
-            PushRefused::NotStored(NotStored::NoRule) => {
+            PushRefused::NotStored(NotStored::NoRule) | PushRefused::Unlisted { .. } => {
                 Self::new(ErrorCode::Conflict, message).applied(Applied::No)
             }
             PushRefused::NotStored(NotStored::LimitedRate) => Self::bad_request(message),

@@ -314,7 +314,7 @@ impl Directory {
         };
 
         let answered = tokio::select! {
-            answered = control.answer(sent, self.answer_timeout) => answered,
+            answered = control.answer_or_break(sent, self.answer_timeout) => answered,
             () = self.elected.until_replaced(control.address(), term) => Err(BrokenLink),
         };
         let result = match answered {

@@ -102,14 +102,20 @@ impl<V: View, L: Local> Router<V, L> {
         let is_final = |(progress, attempt): (&Progress, &Attempt<'_>)| {
             progress.is_settled() || (attempt.is_confirmed && progress.results.is_empty())
         };
-        if !progress.iter().zip(&attempts).all(is_final) {
+        let mut results = if progress.iter().zip(&attempts).all(is_final) {
+            let all = progress.into_iter().zip(attempts);
+            all.map(|(progress, first)| progress.conclude(first.request, first.revision, Ok(())))
+                .collect()
+        } else {
             let retry = self.retry_broadcasts(requests, &attempts, progress, context);
-            return in_time(context, requests.len(), retry).await;
-        }
+            in_time(context, requests.len(), retry).await
+        };
 
-        let all = progress.into_iter().zip(attempts);
-        all.map(|(progress, first)| progress.conclude(first.request, first.revision, Ok(())))
-            .collect()
+        let is_offline = |result: &PushResult| matches!(result, Err(PushRefused::Offline { .. }));
+        if results.iter().any(is_offline) {
+            Box::pin(self.check_unlisted(requests, &mut results)).await;
+        }
+        results
     }
 
     /// Reads linearizably, and sends the messages to the gateways that can't have them yet.
@@ -394,6 +400,7 @@ impl Gateway {
                 devices: Arc::clone(devices),
                 except: Arc::clone(except),
                 rate_per_s: self.rate_per_s,
+                cutoff_ms: request.cutoff_ms,
                 ..filter
             };
             let recipients = Recipients::Broadcast(Arc::new(filter));

@@ -77,6 +77,9 @@ pub(crate) fn push_for_stream(epoch: Epoch, delivery: &Delivery) -> Body<'_> {
 
     body.kind = Some(body.kind_of_push());
     body.keyed = message.is_keyed;
+    if let Recipients::Broadcast(filter) = &delivery.to {
+        body.cutoff = filter.cutoff_ms;
+    }
     body
 }
 

@@ -6,6 +6,7 @@
 //! - [`Router`] takes the pushes of a request as a unit, and sends one frame to each gateway
 //! - `named` resolves users and connections, and retries once
 //! - `broadcast` sends broadcasts, for which each gateway knows its own connections
+//! - `unlisted` asks adapters for their rooms before a topic is called offline
 //! - `processes` sends pushes to the processes behind topics
 //! - `order` keeps the order of a [`Sequence`] of pushes, and `runs` carries it out
 //! - `ways` chooses the way to each gateway; [`early_results`] return before slower ones
@@ -47,6 +48,7 @@ mod tally;
 #[cfg(test)]
 mod tests;
 pub mod trace;
+mod unlisted;
 pub mod view;
 mod ways;
 

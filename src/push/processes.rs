@@ -175,7 +175,7 @@ impl Resolution {
             return;
         }
 
-        let whole = filter_of(processes.named(fallback.is_some()));
+        let whole = filter_of(request, processes.named(fallback.is_some()));
         let shares = shares_of(processes, of_topics, fallback);
         for (epoch, Share { session, indexes }) in shares {
             if processes.is_sender(&session) {
@@ -188,7 +188,7 @@ impl Resolution {
             let mut filter = Arc::clone(&whole);
             if !indexes.is_empty() && indexes.len() != processes.topics.len() {
                 message = processes.part(&request.message, &indexes);
-                filter = filter_of(indexes.iter().map(|at| &processes.topics[*at]));
+                filter = filter_of(request, indexes.iter().map(|at| &processes.topics[*at]));
             }
 
             let batch = GatewayBatch::of(&mut self.batches, epoch, &session);
@@ -286,11 +286,15 @@ fn shares_of(
 }
 
 /// Recipients at a process. A notice of the loss names these topics.
-fn filter_of<'a>(topics: impl Iterator<Item = &'a Arc<str>>) -> Arc<BroadcastFilter> {
+fn filter_of<'a>(
+    request: &PushRequest,
+    topics: impl Iterator<Item = &'a Arc<str>>,
+) -> Arc<BroadcastFilter> {
     let more_topics = topics.cloned().collect();
     Arc::new(BroadcastFilter {
         more_topics,
         is_for_process: true,
+        cutoff_ms: request.cutoff_ms,
         ..BroadcastFilter::default()
     })
 }

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use switchboard_directory::{ConnectionId, Epoch, Revision};
+use switchboard_runtime::clock;
+use switchboard_wire::cutoff;
 use switchboard_wire::delivery::{BroadcastTotals, Message, Receipt, SmallList};
 use switchboard_wire::peer::{Ack, Who};
 use switchboard_wire::stored::{Position, StoreError};
@@ -34,6 +36,8 @@ pub struct PushRequest {
     pub trace: Option<Arc<Trace>>,
     /// Use of the store.
     pub storage: Storage,
+    /// [Cutoff](cutoff) of a broadcast, by the clock of this process.
+    pub cutoff_ms: Option<u64>,
 }
 
 /// Use of the store by a push.
@@ -56,9 +60,10 @@ impl PushRequest {
     /// Memory of an open push with its results, beside its payload and its lists, in bytes.
     pub const OVERHEAD_BYTES: usize = 512;
 
-    /// Creates a push to all devices of a target.
+    /// Creates a push to all devices of a target, which begins now.
     pub fn new(target: Target, message: Message) -> Self {
         Self {
+            cutoff_ms: target.cutoff_from_now(),
             target,
             message: Arc::new(message),
             devices: Arc::default(),
@@ -159,6 +164,12 @@ impl Target {
     /// Whether this is a broadcast: only the gateways know its recipients.
     pub fn is_broadcast(&self) -> bool {
         !matches!(self, Self::User(_) | Self::Connection(_))
+    }
+
+    /// Cutoff of a push that begins now. Only a broadcast can find later clients.
+    pub(crate) fn cutoff_from_now(&self) -> Option<u64> {
+        self.is_broadcast()
+            .then(|| cutoff::after(clock::boottime_ms()))
     }
 
     /// Whether the push goes to the processes behind topics.
@@ -297,6 +308,14 @@ pub enum PushRefused {
         /// Names of these gateways.
         gateways: Vec<Arc<str>>,
     },
+    /// The topic has subscribers, and no push reaches them.
+    #[error(
+        "the server {server} has members in this room, but services can push only to rooms that are `targeted`"
+    )]
+    Unlisted {
+        /// Name of a server with such subscribers.
+        server: Arc<str>,
+    },
     /// A gateway already writes its maximum number of broadcasts with a rate.
     #[error("gateway {gateway} writes as many messages at a rate as it takes at once; try again")]
     Busy {
@@ -330,7 +349,7 @@ impl PushRefused {
             Self::KeyReused { .. } => "key_reused",
             Self::Timeout | Self::NotStored(NotStored::Store(StoreError::Unknown(_))) => "timeout",
             Self::NotStored(NotStored::Store(_)) => "unavailable",
-            Self::NotStored(_) => "failed",
+            Self::NotStored(_) | Self::Unlisted { .. } => "failed",
         }
     }
 }

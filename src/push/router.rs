@@ -23,7 +23,7 @@ use switchboard_wire::trace::Trace;
 use crate::call_links::CallLinks;
 use crate::carrier::Carrier;
 use crate::early_results::OnEarlyResults;
-use crate::links::Links;
+use crate::links::{Links, QueryLinks};
 use crate::order::{LinePlace, Run};
 use crate::reattachments::Reattachments;
 use crate::recovery::backlog::MissedNotices;
@@ -80,6 +80,7 @@ pub struct Router<V, L> {
     pub(super) view: Arc<V>,
     pub(super) local: Arc<L>,
     pub(super) links: Links,
+    pub(super) queries: QueryLinks,
     /// Client for pushes to custom gateways.
     pub(super) http: Client,
     pub(super) notices: MissedNotices,
@@ -226,6 +227,7 @@ impl<V: View, L: Local> Router<V, L> {
         Self {
             view,
             local,
+            queries: links.separate_query_links(),
             links,
             http,
             notices,

@@ -157,6 +157,7 @@ impl PushTally {
             Err(
                 PushRefused::Busy { .. }
                 | PushRefused::KeyReused { .. }
+                | PushRefused::Unlisted { .. }
                 | PushRefused::NotStored(_),
             ) => return,
         };

@@ -20,6 +20,11 @@ pub fn boottime() -> Duration {
     platform::lease_clock()
 }
 
+/// [`boottime`] in whole milliseconds.
+pub fn boottime_ms() -> u64 {
+    millis(boottime())
+}
+
 /// Waits for the next multiple of `period` on a clock that all tasks share. Periodic checks then
 /// wake a thread together, and waking costs more than they do.
 pub async fn tick(period: Duration) {

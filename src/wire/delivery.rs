@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use switchboard_directory::{AttachmentId, ConnectionId, Revision};
 
+use crate::cutoff::{self, RemoteClock};
 use crate::frames::STOP_NOTICE;
 pub use crate::message_id::MessageId;
 use crate::receipt::{Ack, ReplyError, TargetStatus};
@@ -243,9 +244,32 @@ pub struct DeliveryBatch {
     /// Whether the sender takes [early results](BatchResults::early).
     #[serde(skip_serializing_if = "is_default")]
     pub takes_early_results: bool,
+    /// Only in a heartbeat, which needs no answer: the monotonic clock of the sender, in ms.
+    #[serde(skip_serializing_if = "is_default")]
+    pub clock_ms: Option<u64>,
 }
 
 impl DeliveryBatch {
+    /// Creates the heartbeat of a link. No request has its id.
+    pub fn heartbeat(clock_ms: u64) -> Self {
+        Self {
+            id: u64::MAX,
+            clock_ms: Some(clock_ms),
+            ..Self::default()
+        }
+    }
+
+    /// Converts the cutoffs of the broadcasts from the clock of their sender to the local one.
+    pub fn localize_cutoffs(&mut self, sender: &RemoteClock) {
+        for delivery in &mut self.deliveries {
+            if let Recipients::Broadcast(filter) = &mut delivery.to
+                && let Some(remote_ms) = filter.cutoff_ms
+            {
+                Arc::make_mut(filter).cutoff_ms = sender.local(remote_ms).map(cutoff::rounded);
+            }
+        }
+    }
+
     /// Sender of the messages, if it relies on the order of its frames.
     pub fn sender(&self) -> Option<u64> {
         Some(self.deliveries.first()?.message.order?.sender)
@@ -318,6 +342,9 @@ pub struct BroadcastFilter {
     /// Only on a session stream: whether the message is for the process, and not for its clients.
     #[serde(skip_serializing_if = "is_default")]
     pub is_for_process: bool,
+    /// [Cutoff](crate::cutoff), by the clock of the process that holds the filter.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cutoff_ms: Option<u64>,
 }
 
 /// Detached clients that a message is for.

@@ -88,6 +88,7 @@ const RULES: u8 = 122;
 const MEMBER_RULES: u8 = 121;
 const PAGE: u8 = 120;
 const LAST_SEEN: u8 = 119;
+const WEBHOOKS_PAUSED: u8 = 118;
 
 /// Frame from a node to a watcher.
 #[derive(Debug, Clone, PartialEq)]
@@ -112,6 +113,9 @@ pub enum WatchMessage {
     Page(PackedPage),
     /// Answer to a stamp with users.
     LastSeen(LastSeenAnswer),
+    /// Whether the webhooks of apps are paused. A watch begins without a pause, and learns of one
+    /// before the apps.
+    WebhooksPaused(bool),
 }
 
 impl From<WatchFrame> for WatchMessage {
@@ -135,6 +139,7 @@ impl Frame for WatchMessage {
             Self::MemberRules(changes) => to_extend(&(MEMBER_RULES, changes), bytes),
             Self::Page(page) => to_extend(&(PAGE, page), bytes),
             Self::LastSeen(answer) => to_extend(&(LAST_SEEN, answer), bytes),
+            Self::WebhooksPaused(is_paused) => to_extend(&(WEBHOOKS_PAUSED, is_paused), bytes),
         }
     }
 
@@ -149,6 +154,7 @@ impl Frame for WatchMessage {
             [MEMBER_RULES, changes @ ..] => take_as(Self::MemberRules, changes),
             [PAGE, page @ ..] => take_as(Self::Page, page),
             [LAST_SEEN, answer @ ..] => take_as(Self::LastSeen, answer),
+            [WEBHOOKS_PAUSED, is_paused @ ..] => take_as(Self::WebhooksPaused, is_paused),
             frame => take_as(Self::Directory, frame),
         }
     }

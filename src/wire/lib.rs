@@ -33,6 +33,7 @@ pub mod call;
 #[cfg(feature = "directory")]
 pub mod client;
 pub mod close;
+pub mod cutoff;
 #[cfg(feature = "directory")]
 pub mod delivery;
 #[cfg(feature = "directory")]

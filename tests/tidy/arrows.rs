@@ -520,7 +520,7 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 29] = [
 ];
 
 /// Parts of `src/push/` that each part may import.
-pub(crate) const PUSH_ARROWS: [(&str, &[&str]); 30] = [
+pub(crate) const PUSH_ARROWS: [(&str, &[&str]); 31] = [
     ("recovery", &[]),
     ("view", &[]),
     ("listeners", &["view"]),
@@ -584,6 +584,7 @@ pub(crate) const PUSH_ARROWS: [(&str, &[&str]); 30] = [
             "ways",
         ],
     ),
+    ("unlisted", &["request", "router", "view"]),
     ("broadcast", &["request", "router", "view"]),
     ("processes", &["request", "router", "view"]),
     ("named", &["request", "router", "view"]),
@@ -770,6 +771,7 @@ pub(crate) const RAFT_ARROWS: [(&str, &[&str]); 35] = [
             "member_history",
             "membership_version",
             "net",
+            "propose",
             "reads",
             "settings",
             "stalls",

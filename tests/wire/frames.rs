@@ -38,7 +38,7 @@ fn round_trips<T: Frame + Debug + PartialEq>(make: impl Fn(&mut RandomValues) ->
 }
 
 fn watch_message(values: &mut RandomValues) -> WatchMessage {
-    match values.value::<u8>() % 11 {
+    match values.value::<u8>() % 12 {
         1 => WatchMessage::Leader(values.value()),
         2 => WatchMessage::Revocations(values.value()),
         3 => WatchMessage::Keys(values.value()),
@@ -48,6 +48,7 @@ fn watch_message(values: &mut RandomValues) -> WatchMessage {
         7 => WatchMessage::MemberRules(values.value()),
         8 => WatchMessage::Page(values.value()),
         9 => WatchMessage::LastSeen(values.value()),
+        10 => WatchMessage::WebhooksPaused(values.value()),
         _ => WatchMessage::Directory(values.value()),
     }
 }

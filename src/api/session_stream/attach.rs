@@ -10,7 +10,7 @@ use switchboard_directory::{Attachment, AttachmentCommand, AttachmentId, Epoch, 
 use switchboard_peer::lease::LEASES;
 use switchboard_push::carrier::{CarriedStreamSettings, Frame, StreamRegistration};
 use switchboard_push::view::{LINEARIZE_MAX, View};
-use switchboard_runtime::clock::millis;
+use switchboard_runtime::clock::{boottime_ms, millis};
 use switchboard_wire::http::{Applied, ErrorCode, SyncAnswer};
 use switchboard_wire::peer::{Answer, FRAME_BYTES_MAX};
 use switchboard_wire::request::DirectoryRequest;
@@ -18,7 +18,7 @@ use switchboard_wire::session_stream::{Attach, Hello, VERSION};
 use switchboard_wire::stream_report::StreamEnd;
 use tokio::time::sleep;
 
-use super::attached::{AttachedStream, HEARTBEAT, HEARTBEAT_FRAME, Options};
+use super::attached::{AttachedStream, HEARTBEAT, Options};
 use super::frames::{self, CloseReason, Socket};
 use super::path::Path;
 use super::pushes::PUSHES_MAX;
@@ -69,6 +69,7 @@ pub(super) async fn attach<'a>(
         frame_bytes_max: FRAME_BYTES_MAX,
         pushes_max: PUSHES_MAX,
         push_bytes_max: peer.api.limits.push_bytes_max,
+        clock: Some(boottime_ms()),
     };
     let hello = serde_json::to_vec(&hello).expect("frames have a JSON form");
     frames::write(socket, [Frame::Text(hello)]).await?;
@@ -128,7 +129,7 @@ async fn await_with_heartbeats<T>(
                 return Err(CloseReason::Violation("wait for the response to `attach`".into()));
             }
             () = sleep(HEARTBEAT) => {
-                frames::write(socket, [Frame::Text(HEARTBEAT_FRAME.into())]).await?;
+                frames::write(socket, [Frame::Text(frames::heartbeat())]).await?;
             }
             () = peer.stop.cancelled() => return Err(CloseReason::Stopping),
         }

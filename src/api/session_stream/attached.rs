@@ -38,8 +38,6 @@ use crate::routes::{sessions, sync};
 /// Interval between heartbeats.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
 
-pub(super) const HEARTBEAT_FRAME: &[u8] = br#"{"type":"heartbeat"}"#;
-
 /// Most open requests beside pushes. A process sends one after the other, but may give one up.
 const REQUESTS_MAX: usize = 16;
 
@@ -213,6 +211,10 @@ impl<'a> AttachedStream<'a> {
         frame: &Incoming,
         pushes: &Pushes<'_>,
     ) -> Result<Option<BoxFuture<'_, ()>>, CloseReason> {
+        if let Some(clock_ms) = head.clock {
+            pushes.observe_clock(clock_ms);
+        }
+
         match &*head.kind {
             "result" => {
                 let body = head
@@ -378,7 +380,7 @@ impl<'a> AttachedStream<'a> {
             tokio::select! {
                 // A gateway that stops waits for its streams.
                 () = sleep(if is_draining { TICK } else { HEARTBEAT }) => {
-                    self.stream().tell(HEARTBEAT_FRAME.into());
+                    self.stream().tell(frames::heartbeat());
                 }
                 Ok(()) = draining.changed() => {}
             }

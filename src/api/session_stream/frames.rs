@@ -13,6 +13,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use switchboard_deadline::Deadline;
 use switchboard_push::carrier::Frame;
+use switchboard_runtime::clock;
 use switchboard_wire::peer::FRAME_BYTES_MAX;
 use switchboard_wire::session_stream::ARRAY_BYTES_MAX;
 use tokio::time::Instant;
@@ -108,6 +109,10 @@ pub(super) struct Head<'a> {
     id: Option<u64>,
     re: Option<u64>,
     seq: Option<u64>,
+    /// Monotonic clock of the process when it has written the frame, in ms.
+    pub(super) clock: Option<u64>,
+    /// That clock when a push was asked for.
+    pub(super) began: Option<u64>,
     #[serde(borrow)]
     body: Option<&'a RawValue>,
 }
@@ -206,6 +211,11 @@ pub(super) async fn next(
             Some(Ok(Message::Close(_)) | Err(_)) | None => Err(CloseReason::Lost),
         };
     }
+}
+
+/// Sign of life, with the clock by which this carrier states cutoffs.
+pub(super) fn heartbeat() -> Vec<u8> {
+    format!(r#"{{"type":"heartbeat","clock":{}}}"#, clock::boottime_ms()).into_bytes()
 }
 
 /// Joins neighbouring text frames into arrays.

@@ -12,7 +12,9 @@ use switchboard_directory::Role;
 use switchboard_push::carrier::CarriedStream;
 use switchboard_push::shares::QueueShare;
 use switchboard_push::{FinishedPush, PushRequest, RunResults, Sequence, Target};
+use switchboard_runtime::clock::boottime_ms;
 use switchboard_runtime::lock::Lock;
+use switchboard_wire::cutoff::{self, RemoteClock};
 use switchboard_wire::http::{Applied, ErrorCode};
 use switchboard_wire::peer::Ack;
 use tokio::sync::Notify;
@@ -53,6 +55,8 @@ pub(super) struct Pushes<'a> {
     stream: &'a CarriedStream,
     process: &'a ProcessIdentity,
     state: Lock<State>,
+    /// Clock of the process.
+    clock: Lock<RemoteClock>,
     sequence: Sequence,
     /// Wakes [`Self::admit`].
     added: Notify,
@@ -88,6 +92,7 @@ impl<'a> Pushes<'a> {
             stream,
             process,
             state: Lock::new(state),
+            clock: Lock::default(),
             sequence: Sequence::default(),
             added: Notify::new(),
             admitted: Notify::new(),
@@ -96,6 +101,11 @@ impl<'a> Pushes<'a> {
 
     pub(super) fn is_idle(&self) -> bool {
         self.state.lock().open.is_empty()
+    }
+
+    /// Takes a reading of the clock of the process, which has just arrived.
+    pub(super) fn observe_clock(&self, clock_ms: u64) {
+        self.clock.lock().observe(clock_ms, boottime_ms());
     }
 
     /// Queues the push of a frame, or answers it with its error.
@@ -124,8 +134,15 @@ impl<'a> Pushes<'a> {
             ..push.into_body()
         };
         body.check_size(&api.limits)?;
-        let request =
+        let mut request =
             caller.with_sender(body.request(&source, address, &caller.tenant, &api.limits)?);
+
+        // The push may have waited in the process, or on its way here.
+        if let Some(cutoff_ms) = &mut request.cutoff_ms
+            && let Some(began_ms) = head.began.and_then(|ms| self.clock.lock().local(ms))
+        {
+            *cutoff_ms = cutoff::after(began_ms).min(*cutoff_ms);
+        }
 
         let open_push = OpenPush {
             id,
@@ -143,6 +160,7 @@ impl<'a> Pushes<'a> {
     ) -> Result<PushAddress, Error> {
         let tenant = &self.peer.caller.tenant;
         let key = push.idempotency_key.as_deref().map(str::as_bytes);
+        let fallback = targets::fallback_of(push.fallback.as_deref(), push.sessions_of.as_deref())?;
         let one_receiver = || {
             Error::bad_request(
                 "user, connection, topic, topics, session, sessions_of, all: a push names exactly one",
@@ -158,7 +176,6 @@ impl<'a> Pushes<'a> {
             push.all,
         ) {
             (None, None, None, None, None, false) if let Some(names) = &push.sessions_of => {
-                let fallback = push.fallback.as_deref();
                 targets::processes(
                     tenant,
                     names,

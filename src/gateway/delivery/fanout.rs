@@ -7,6 +7,9 @@
 //! *Completeness.* Connected and detached clients are listed at one moment. A client that leaves or
 //! returns afterwards gets the message nevertheless, at this gateway. If a client has moved to
 //! another gateway, that gateway is told, unless the sender knew of the move.
+//!
+//! *Lateness.* A client that has come after the [cutoff](switchboard_wire::cutoff) of a broadcast
+//! does not get it, unless it resumes an earlier connection.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -16,8 +19,8 @@ use std::time::Duration;
 use switchboard_api::shares::{SharePermit, Shares};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Revision, Serial, scope};
-use switchboard_runtime::own_wakes;
 use switchboard_runtime::task_set::TaskSet;
+use switchboard_runtime::{clock, own_wakes};
 use switchboard_wire::client::PushTail;
 use switchboard_wire::delivery::{
     BroadcastFilter, BroadcastTotals, DeliveryFailure, DeliveryResult, Message, RESULTS_MAX,
@@ -188,6 +191,43 @@ impl Audience {
             filter,
             resolved,
             served: Vec::new(),
+        }
+    }
+
+    /// Takes out the clients that have come after the cutoff of a broadcast to this topic.
+    pub(crate) async fn drop_newcomers(&mut self, sockets: &Sockets, topic: Option<&str>) {
+        let now_ms = clock::boottime_ms();
+        let Some(cutoff_ms) = self.filter.cutoff_ms.filter(|cutoff| *cutoff < now_ms) else {
+            return;
+        };
+        let subscriptions = sockets.table.subscriptions();
+        let topic = topic.filter(|topic| !scope::bare(topic).is_empty());
+        if topic.is_some_and(|topic| !subscriptions.has_any_after(topic, cutoff_ms)) {
+            return;
+        }
+
+        let is_newcomer = |serial| {
+            let Some(ClientLocation::Here(handle)) = find(sockets, serial) else {
+                return false;
+            };
+            // The outcome of a resume decides about the messages that wait for it.
+            !handle.is_resuming()
+                && match topic {
+                    Some(topic) => subscriptions.is_after(serial, topic, cutoff_ms),
+                    None => handle.is_newer_than(clock::boottime_ms() - cutoff_ms),
+                }
+        };
+
+        let mut yielder = YieldCounter::default();
+        for clients in [&mut self.serials, &mut self.detached] {
+            let mut earlier = Vec::new();
+            for serial in clients.iter() {
+                if !is_newcomer(serial) {
+                    earlier.push(serial);
+                }
+                yielder.next().await;
+            }
+            *clients = earlier.into();
         }
     }
 

@@ -300,7 +300,11 @@ impl Deliveries {
         let is_new: Vec<bool> = messages.iter().map(note).collect();
 
         let mut audience = Audience::new(&self.sockets, &messages[0], Arc::clone(filter), resolved);
-        listed.apply(&self.sockets, messages[0].topic.as_ref(), &mut audience);
+        let topic = messages[0].topic.as_ref();
+        audience
+            .drop_newcomers(&self.sockets, topic.map(Arc::as_ref))
+            .await;
+        listed.apply(&self.sockets, topic, &mut audience);
 
         let new = messages
             .into_iter()

@@ -17,7 +17,8 @@ use switchboard_push::early_results::OnEarlyResults;
 use switchboard_push::{EnteredBytes, Local, hops};
 use switchboard_runtime::net::framed::{self, Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
-use switchboard_runtime::own_wakes;
+use switchboard_runtime::{clock, own_wakes};
+use switchboard_wire::cutoff::RemoteClock;
 use switchboard_wire::delivery::{BatchResults, Delivery, DeliveryBatch};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -43,18 +44,26 @@ struct Arrivals<'a> {
     deliveries: &'a Deliveries,
     lanes: Lanes,
     claim: RouteClaim<'a>,
+    /// Clock of the sender.
+    clock: RemoteClock,
     /// Places of the frames without an answer.
     open: usize,
     bytes: EnteredBytes,
 }
 
 impl Arrivals<'_> {
-    /// Takes a frame, and returns it unless it waits in a lane.
+    /// Takes a frame, and returns it unless it is a heartbeat or waits in a lane.
     async fn take(
         &mut self,
         request: io::Result<DeliveryBatch>,
     ) -> io::Result<Option<(DeliveryBatch, FrameStage)>> {
-        let batch = request?;
+        let mut batch = request?;
+        if let Some(clock_ms) = batch.clock_ms {
+            self.clock.observe(clock_ms, clock::boottime_ms());
+            return Ok(None);
+        }
+        batch.localize_cutoffs(&self.clock);
+
         if batch.sender().is_some() && !self.claim.hold(batch.route).await {
             return Err(io::Error::other("a later link has replaced this one"));
         }
@@ -98,6 +107,7 @@ pub(crate) async fn serve(
         deliveries,
         lanes: Lanes::default(),
         claim,
+        clock: RemoteClock::default(),
         open: 0,
         bytes: EnteredBytes::default(),
     };
@@ -177,8 +187,12 @@ pub(crate) async fn serve(
     };
 
     let is_busy = || has_open.load(Ordering::Relaxed);
-    let write =
-        async move { framed::write_gathered(writer, &mut queue, WRITE_STALL, is_busy).await };
+    let write = async move {
+        framed::write_gathered(writer, &mut queue, WRITE_STALL, is_busy, || {
+            Encoded::HEARTBEAT
+        })
+        .await
+    };
     let (read, written) = own_wakes::absorbing(pin!(join(read, write))).await;
     read.and(written)
 }

@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use imbl::OrdSet;
 use switchboard_directory::{Revision, Serial};
 use switchboard_push::view::Waiters;
+use switchboard_runtime::clock;
 use switchboard_runtime::random::Hashing;
 use tokio::sync::Notify;
 
@@ -41,7 +42,7 @@ pub(crate) struct Subscriptions {
 #[derive(Debug, Default)]
 struct State {
     by_topic: HashMap<Arc<str>, Topic, Hashing>,
-    by_connection: HashMap<Serial, Vec<Arc<str>>, Hashing>,
+    by_connection: HashMap<Serial, Vec<Subscription>, Hashing>,
     /// Memberships in presence channels. No message goes to the topic of a membership.
     channel_memberships: memberships::Holders,
     /// Memberships of member rules. They can be many, so no list of all topics has them.
@@ -61,6 +62,14 @@ struct State {
     emptied: HashSet<Arc<str>, Hashing>,
 }
 
+/// Subscription of a connection.
+#[derive(Debug)]
+struct Subscription {
+    topic: Arc<str>,
+    /// Its start by [`clock::boottime_ms`]; 0 if it continues one of an earlier connection.
+    since_ms: u64,
+}
+
 /// Subscribers of one topic.
 #[derive(Debug, Default)]
 struct Topic {
@@ -69,6 +78,8 @@ struct Topic {
     detached: Subscribers,
     /// Changes whenever the subscribers, their ids or their metadata change.
     version: u64,
+    /// Start of the latest subscription.
+    latest_ms: u64,
 }
 
 /// Serials of the subscribers of one topic, ascending. Cheap to clone.
@@ -110,12 +121,14 @@ impl Subscriptions {
             return Err(TooManySubscriptions);
         }
 
+        let since_ms = clock::boottime_ms();
         for topic in &added {
             state.version += 1;
             let version = state.version;
             let topic = state.by_topic.entry(Arc::clone(topic)).or_default();
             topic.subscribers.insert(serial);
             topic.version = version;
+            topic.latest_ms = since_ms;
         }
         state.count += added.len();
 
@@ -124,7 +137,8 @@ impl Subscriptions {
             if of_connection.capacity() < of_connection.len() + added.len() {
                 of_connection.reserve_exact(added.len() + of_connection.len() / 4);
             }
-            of_connection.extend(added.iter().cloned());
+            let topics = added.iter().cloned();
+            of_connection.extend(topics.map(|topic| Subscription { topic, since_ms }));
             drop(state);
 
             for topic in &added {
@@ -143,7 +157,7 @@ impl Subscriptions {
 
         let mut gone = Vec::new();
         let topics = std::collections::BTreeSet::from_iter(topics);
-        held.retain(|topic| {
+        held.retain(|Subscription { topic, .. }| {
             let ends = topics.contains(topic);
             if ends {
                 gone.push(Arc::clone(topic));
@@ -170,7 +184,7 @@ impl Subscriptions {
             ..
         } = &mut *state;
 
-        for name in by_connection.get(&serial).into_iter().flatten() {
+        for Subscription { topic: name, .. } in by_connection.get(&serial).into_iter().flatten() {
             let Some(topic) = by_topic.get_mut(name) else {
                 continue;
             };
@@ -191,6 +205,7 @@ impl Subscriptions {
             return;
         };
 
+        let held: Vec<_> = held.into_iter().map(|ended| ended.topic).collect();
         let emptied = state.remove(serial, &held);
         drop(state);
         self.notify_left(&held, emptied);
@@ -217,18 +232,39 @@ impl Subscriptions {
 
     /// Topics of a connection, or of a client that is detached.
     pub(crate) fn of_connection(&self, serial: Serial) -> Vec<Arc<str>> {
-        self.state()
-            .by_connection
-            .get(&serial)
-            .cloned()
-            .unwrap_or_default()
+        self.matching(serial, |_| true)
     }
 
     /// Those topics of a connection that pass a test.
     pub(crate) fn matching(&self, serial: Serial, test: impl Fn(&str) -> bool) -> Vec<Arc<str>> {
         let state = self.state();
-        let topics = state.by_connection.get(&serial).into_iter().flatten();
+        let topics = state.topics_of(serial);
         topics.filter(|topic| test(topic)).cloned().collect()
+    }
+
+    /// Whether any subscription to a topic has begun after this time.
+    pub(crate) fn has_any_after(&self, topic: &str, time_ms: u64) -> bool {
+        let state = self.state();
+        let topic = state.by_topic.get(topic);
+        topic.is_some_and(|topic| topic.latest_ms > time_ms)
+    }
+
+    /// Whether the subscription of a connection to a topic has begun after this time.
+    pub(crate) fn is_after(&self, serial: Serial, topic: &str, time_ms: u64) -> bool {
+        let state = self.state();
+        let mut held = state.by_connection.get(&serial).into_iter().flatten();
+        held.any(|held| held.since_ms > time_ms && *held.topic == *topic)
+    }
+
+    /// Marks the subscriptions of a connection to these topics as those of an earlier connection.
+    pub(crate) fn continue_earlier(&self, serial: Serial, topics: &[Arc<str>]) {
+        let topics = HashSet::<_, Hashing>::from_iter(topics);
+        let mut state = self.state();
+        for held in state.by_connection.get_mut(&serial).into_iter().flatten() {
+            if topics.contains(&held.topic) {
+                held.since_ms = 0;
+            }
+        }
     }
 
     /// Serials of all connections and detached clients with topics, in no order.
@@ -282,7 +318,7 @@ impl Subscriptions {
             return;
         };
 
-        for name in held {
+        for Subscription { topic: name, .. } in held {
             if let Some(topic) = by_topic.get_mut(name) {
                 *version += 1;
                 topic.version = *version;
@@ -337,6 +373,11 @@ impl Subscriptions {
 }
 
 impl State {
+    fn topics_of(&self, serial: Serial) -> impl Iterator<Item = &Arc<str>> {
+        let held = self.by_connection.get(&serial).into_iter().flatten();
+        held.map(|held| &held.topic)
+    }
+
     fn has(&self, serial: Serial, topic: &str) -> bool {
         self.by_topic.get(topic).is_some_and(|topic| {
             topic.subscribers.contains(serial) || topic.detached.contains(serial)

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
+use switchboard_runtime::clock;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::framed::{self, Encoded, Frame, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
@@ -40,6 +41,11 @@ pub trait TaggedAnswer: Frame + Send + 'static {
     /// Id of the request.
     fn id(&self) -> u64;
 
+    /// Sign of life in the direction of the requests.
+    fn heartbeat() -> Encoded<Self::Request> {
+        Encoded::HEARTBEAT
+    }
+
     /// Whether a further answer to the same request follows.
     fn is_interim(&self) -> bool {
         false
@@ -65,6 +71,10 @@ impl TaggedAnswer for BatchResults {
 
     fn id(&self) -> u64 {
         self.id
+    }
+
+    fn heartbeat() -> Encoded<DeliveryBatch> {
+        framed::encode(&DeliveryBatch::heartbeat(clock::boottime_ms()))
     }
 
     fn is_interim(&self) -> bool {
@@ -189,6 +199,9 @@ impl<A: TaggedAnswer> RequestLink<A> {
     /// Sends requests over a link to `address` that the other side has accepted.
     pub fn over(dialed: OutgoingLink, address: &str) -> Self {
         let (queue, writes) = mpsc::channel(QUEUE);
+        // The other side may need a heartbeat to read the first request. The new queue has room.
+        let _ = queue.try_send(A::heartbeat());
+
         let shared = Arc::new(LinkState {
             waiting: Default::default(),
             next: AtomicU64::new(1),
@@ -280,7 +293,7 @@ impl<A: TaggedAnswer> RequestLink<A> {
 
     /// Waits for an answer. The reading task detects a silent link by itself, whatever the
     /// callers do. A caller with less time gives up the whole link earlier, if no answer to any
-    /// request arrived in `within`.
+    /// request arrived in `within`, and no other caller waits.
     ///
     /// # Errors
     /// If there is no answer in time.
@@ -298,6 +311,30 @@ impl<A: TaggedAnswer> RequestLink<A> {
         within: Duration,
         on_interim: impl FnMut(A),
     ) -> Result<A, BrokenLink> {
+        let spares_link = || self.shared.has_callers();
+        self.wait(sent, within, on_interim, spares_link).await
+    }
+
+    /// Like [`Self::answer`], and gives up a silent link for all its callers. That suits callers
+    /// with the same patience, who then turn to another process together.
+    ///
+    /// # Errors
+    /// If there is no answer in time.
+    pub(crate) async fn answer_or_break(
+        &self,
+        sent: PendingRequest<A>,
+        within: Duration,
+    ) -> Result<A, BrokenLink> {
+        self.wait(sent, within, drop, || false).await
+    }
+
+    async fn wait(
+        &self,
+        sent: PendingRequest<A>,
+        within: Duration,
+        on_interim: impl FnMut(A),
+        spares_link: impl FnOnce() -> bool,
+    ) -> Result<A, BrokenLink> {
         let PendingRequest {
             id,
             received_before,
@@ -309,7 +346,7 @@ impl<A: TaggedAnswer> RequestLink<A> {
         }
 
         self.shared.shard(id).lock().remove(&id);
-        if self.shared.received.load(Ordering::Acquire) == received_before {
+        if self.shared.received.load(Ordering::Acquire) == received_before && !spares_link() {
             self.shared.mark_broken();
         }
         Err(BrokenLink)
@@ -347,6 +384,12 @@ impl<A: TaggedAnswer> LinkState<A> {
         })
     }
 
+    /// Whether a caller still waits for an answer.
+    fn has_callers(&self) -> bool {
+        let waits = |shard: &Lock<Waiting<A>>| shard.lock().values().any(|to| !to.is_closed());
+        self.waiting.iter().any(waits)
+    }
+
     /// Marks the link as broken. Dropping the senders ends the wait of all callers.
     fn mark_broken(&self) {
         self.broken.store(true, Ordering::Release);
@@ -360,13 +403,14 @@ impl<A: TaggedAnswer> LinkState<A> {
     }
 }
 
-async fn write<Q, A: TaggedAnswer>(
+async fn write<A: TaggedAnswer>(
     to: WriteHalf,
-    mut queue: mpsc::Receiver<Encoded<Q>>,
+    mut queue: mpsc::Receiver<Encoded<A::Request>>,
     shared: Arc<LinkState<A>>,
 ) {
     let is_busy = || shared.has_several_open();
-    if let Err(error) = framed::write_gathered(to, &mut queue, WRITE_STALL, is_busy).await {
+    let written = framed::write_gathered(to, &mut queue, WRITE_STALL, is_busy, A::heartbeat);
+    if let Err(error) = written.await {
         tracing::debug!(%error, "a stream of requests broke while writing");
     }
     shared.mark_broken();

@@ -239,6 +239,9 @@ pub(crate) fn apply_link(request: &mut PushRequest, link: Link) -> StoredPush {
     message.id = link.message_id(&message.id).into();
     message.link = Some(link);
 
+    // A client that has subscribed during the append has not found the message in the store.
+    request.cutoff_ms = request.target.cutoff_from_now();
+
     // A broadcast waits for detached clients in any case. They must not count as online.
     request.may_wait &= !request.target.is_broadcast();
     StoredPush {
@@ -250,7 +253,10 @@ pub(crate) fn apply_link(request: &mut PushRequest, link: Link) -> StoredPush {
 
 /// Result of a stored push. No failure of the routing undoes the append, so none is an error.
 pub(crate) fn report(mut stored: StoredPush, pushed: PushResult, revision: u64) -> PushReport {
-    stored.is_routed = matches!(pushed, Ok(_) | Err(PushRefused::Offline { .. }));
+    stored.is_routed = matches!(
+        pushed,
+        Ok(_) | Err(PushRefused::Offline { .. } | PushRefused::Unlisted { .. })
+    );
 
     let mut report = match pushed {
         Ok(report) => report,

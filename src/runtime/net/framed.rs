@@ -208,23 +208,30 @@ pub async fn write_all<T>(
     queue: &mut mpsc::Receiver<Encoded<T>>,
     stall: Duration,
 ) -> io::Result<()> {
-    write_gathered(to, queue, stall, || false).await
+    write_gathered(to, queue, stall, || false, || Encoded::HEARTBEAT).await
 }
 
 /// Like [`write_all`], but the writer yields before each write while `is_busy` returns true.
-/// A woken writer would otherwise run before the other tasks, and find a single frame.
+/// A woken writer would otherwise run before the other tasks, and find a single frame. Each
+/// heartbeat is a frame from `heartbeat`, and a busy stream has them, too.
 pub async fn write_gathered<T>(
     mut to: impl AsyncWrite + Unpin,
     queue: &mut mpsc::Receiver<Encoded<T>>,
     stall: Duration,
     is_busy: impl Fn() -> bool,
+    heartbeat: impl Fn() -> Encoded<T>,
 ) -> io::Result<()> {
     let mut gathered = BytesMut::new();
+    let mut next_heartbeat = Deadline::after(HEARTBEAT_PERIOD);
     loop {
         match Deadline::after(HEARTBEAT_PERIOD).limit(queue.recv()).await {
             Ok(Some(first)) => gathered.put(&*first),
             Ok(None) => break,
-            Err(_) => gathered.put(HEARTBEAT),
+            Err(_) => {}
+        }
+        if gathered.is_empty() || next_heartbeat.has_passed() {
+            gathered.put(&*heartbeat());
+            next_heartbeat = Deadline::after(HEARTBEAT_PERIOD);
         }
 
         if is_busy() {
@@ -275,8 +282,13 @@ mod tests {
         let (near, mut far) = tokio::io::duplex(1024);
         let (queue, mut waiting) = mpsc::channel(2);
         queue.try_send(encode(&String::from("a"))).unwrap();
-        let mut writer =
-            std::pin::pin!(write_gathered(near, &mut waiting, SILENCE_MAX, || is_busy));
+        let mut writer = std::pin::pin!(write_gathered(
+            near,
+            &mut waiting,
+            SILENCE_MAX,
+            || is_busy,
+            || Encoded::HEARTBEAT
+        ));
 
         let mut sizes = Vec::new();
         for _ in 0..2 {

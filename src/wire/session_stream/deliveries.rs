@@ -86,6 +86,9 @@ pub struct Delivery<'a> {
     /// Connections that a broadcast should reach in a second; 0: all at once.
     #[serde(skip_serializing_if = "is_default")]
     pub rate_per_s: u32,
+    /// Time after which a new subscriber does not get a broadcast, by the `clock` of the carrier.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cutoff: Option<u64>,
     /// Name of the message or call.
     #[serde(skip_serializing_if = "is_default")]
     pub event: Option<Cow<'a, str>>,

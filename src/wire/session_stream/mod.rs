@@ -54,6 +54,8 @@ pub struct Hello {
     pub pushes_max: usize,
     /// Largest payload of a push, in bytes.
     pub push_bytes_max: usize,
+    /// Monotonic clock of the carrier, in ms.
+    pub clock: Option<u64>,
 }
 
 /// Type of a frame of the carrier.
@@ -89,6 +91,8 @@ pub struct CarrierFrame<'a> {
     pub re: Option<u64>,
     /// HTTP status of a response.
     pub status: Option<u16>,
+    /// Monotonic clock of the carrier in a heartbeat, in ms.
+    pub clock: Option<u64>,
     /// Body, whose form depends on the type.
     #[serde(borrow)]
     pub body: Option<&'a RawValue>,

@@ -2,6 +2,7 @@
 
 mod custom_gateways;
 mod independent;
+mod paused_links;
 mod replay;
 mod replies;
 mod rights;

@@ -207,7 +207,7 @@ async fn a_process_gets_messages_of_its_own_cancellations_and_releases() {
     let body = stream.take().await;
     assert_eq!(
         body,
-        json!({ "kind": "session", "id": body["id"], "session": stream.session, "event": "note", "data": 1, "timeout_ms": 59_900 })
+        json!({ "kind": "session", "id": body["id"], "cutoff": body["cutoff"], "session": stream.session, "event": "note", "data": 1, "timeout_ms": 59_900 })
     );
     assert_eq!(push.body().await["delivered"], 1);
     let gateways = cluster.http.get(&api, "/v1/gateways").await.body;

@@ -297,3 +297,31 @@ async fn the_process_of_an_app_has_only_its_names_and_ends_with_its_key() {
         401
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_topic_is_offline_only_if_no_process_has_unlisted_subscribers_of_it() {
+    let cluster = Cluster::start(1, 2).await;
+    let mut stream = Stream::start(&cluster, "gw-1", "chat").await;
+    stream.register(&["ann"], &["$unlisted"]).await;
+
+    for api in cluster.apis() {
+        for (count, status, code) in [(0, 404, "offline"), (2, 409, "conflict")] {
+            let push = cluster.begin(&api, "/v1/topics/hall/push", json!({ "data": 1 }));
+            let query = stream.frame("query").await;
+            assert_eq!(query["body"]["topics"], json!(["hall"]));
+            stream.answer(&query, json!({ "counts": [count] })).await;
+
+            let answer = push.response().await;
+            let error = &answer.body["error"];
+            assert!(
+                answer.status == status && error["code"] == code,
+                "{answer:?}"
+            );
+        }
+    }
+
+    let api = cluster.node(1).api();
+    let push = cluster.begin(&api, "/v1/topics/hall/push", json!({ "data": 1 }));
+    let unanswered = push.response().await;
+    assert_eq!(unanswered.status, 503, "{unanswered:?}");
+}

@@ -127,6 +127,17 @@ pub(crate) fn id_of_list(key: Option<&[u8]>, topics: &[Arc<str>]) -> Result<Push
     PushId::new(key, &target)
 }
 
+/// Checks that only a push with `sessions_of` has a fallback.
+pub(crate) fn fallback_of<'a>(
+    fallback: Option<&'a str>,
+    sessions_of: Option<&[String]>,
+) -> Result<Option<&'a str>, Error> {
+    if fallback.is_some() && sessions_of.is_none() {
+        return Err(Error::bad_request("fallback: only with `sessions_of`"));
+    }
+    Ok(fallback)
+}
+
 /// Process behind a session stream.
 #[derive(Debug, Clone)]
 pub(crate) struct ProcessIdentity {

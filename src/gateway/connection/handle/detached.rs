@@ -255,6 +255,13 @@ impl Handle {
         self.outbox().is_resuming()
     }
 
+    /// Whether the client has been here for less than this time, and continues no earlier
+    /// connection.
+    pub(crate) fn is_newer_than(&self, age_ms: u64) -> bool {
+        let open_ms = self.context.now_ms().saturating_sub(self.opened_ms.get());
+        open_ms < age_ms && !self.outbox().has_resumed()
+    }
+
     /// Ends a resume: the client continues at this position, and gets the missed messages next.
     /// `earlier` has the keyed messages of its old connection.
     pub(crate) fn resume(&self, start: ResumePosition, missed: Missed, earlier: Vec<KeyedMessage>) {

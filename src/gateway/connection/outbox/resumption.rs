@@ -55,6 +55,8 @@ pub(super) enum Resumption {
     /// grant.
     InProgress,
     Done {
+        /// Whether the client continues without a gap. Otherwise it starts over.
+        is_complete: bool,
         /// The client gets broadcasts that were resolved before this revision through its old
         /// gateway.
         known_at: Revision,
@@ -388,6 +390,17 @@ impl Outbox {
         self.resumption = Resumption::InProgress;
     }
 
+    /// Whether the client continues an earlier connection without a gap.
+    pub(crate) fn has_resumed(&self) -> bool {
+        matches!(
+            self.resumption,
+            Resumption::Done {
+                is_complete: true,
+                ..
+            }
+        )
+    }
+
     /// Ends a resume: the client continues at `start`, and gets the missed messages next.
     pub(crate) fn resume(&mut self, start: ResumePosition, missed: Missed) {
         self.resumption = Resumption::None;
@@ -401,6 +414,7 @@ impl Outbox {
         let Missed {
             tails: missed,
             before,
+            complete: is_complete,
             ..
         } = missed;
         let replayed = missed
@@ -439,16 +453,24 @@ impl Outbox {
         }
 
         self.resumption = Resumption::Done {
+            is_complete,
             known_at: start.known_at,
             replayed,
             backlog: backlog.into(),
         };
 
+        // A client that starts over loads its state, which no earlier broadcast may overwrite.
+        let is_outdated = |outbox: &Self, tail: &PushTail| {
+            let is_earlier = tail
+                .resolved()
+                .is_some_and(|resolved| resolved < grant.granted);
+            !is_complete && is_earlier && !outbox.recovers(tail)
+        };
         for push in here {
             if is_known_by_id(&push.tail) && self.resumption.has_replayed(&push.tail) {
                 self.queued.remove(&push);
                 settle(push.ticket, TargetStatus::Written);
-            } else if self.is_due(&push.tail) {
+            } else if !is_outdated(self, &push.tail) && self.is_due(&push.tail) {
                 self.pushes.push_back(push);
             } else {
                 self.queued.remove(&push);

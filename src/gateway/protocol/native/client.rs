@@ -432,6 +432,7 @@ async fn resume_here(
         });
     }
 
+    let topics = std::mem::take(&mut earlier.topics);
     let FetchedReplay {
         start,
         missed,
@@ -442,6 +443,12 @@ async fn resume_here(
     match start {
         Ok(_) => metrics.resumed(),
         Err(failure) => metrics.resume_failed(failure.word()),
+    }
+    if resumed {
+        peers
+            .table
+            .subscriptions()
+            .continue_earlier(to.serial, &topics);
     }
     handle.resume(start.unwrap_or_default(), missed, state.keyed);
 

@@ -68,7 +68,7 @@ impl Subscriptions {
     /// Memberships that the subscriptions of a connection hold.
     pub(crate) fn memberships_of(&self, serial: Serial) -> Vec<Arc<str>> {
         let state = self.state();
-        let topics = state.by_connection.get(&serial).into_iter().flatten();
+        let topics = state.topics_of(serial);
         topics
             .filter_map(|topic| state.membership_of.get(&(serial, Arc::clone(topic))))
             .cloned()
