@@ -78,6 +78,25 @@ impl Pattern {
         self.fits(&other.0)
     }
 
+    /// Whether some text matches both patterns.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        if self.is_literal() || other.is_literal() {
+            return self.includes(other) || other.includes(self);
+        }
+
+        // With a star in each, a text can hold the middle parts of both. Only the ends must agree.
+        let starts_agree =
+            self.prefix().starts_with(other.prefix()) || other.prefix().starts_with(self.prefix());
+        let ends_agree =
+            self.suffix().ends_with(other.suffix()) || other.suffix().ends_with(self.suffix());
+        starts_agree && ends_agree
+    }
+
+    /// Text with which every match ends.
+    fn suffix(&self) -> &str {
+        self.0.rsplit(WILDCARD).next().unwrap_or_default()
+    }
+
     /// Sort key that puts specific patterns first: more literal characters, then fewer wildcards.
     pub(super) fn generality(&self) -> (Reverse<usize>, usize) {
         let wildcards = self.0.matches(WILDCARD).count();
@@ -190,6 +209,24 @@ mod tests {
             );
         }
         assert_eq!(Pattern::new("room:*").to_string(), "room:*");
+    }
+
+    #[test]
+    fn two_patterns_overlap_if_a_text_matches_both() {
+        for (one, other, overlap) in [
+            ("room:*", "room:7", true),
+            ("room:*", "*:7", true),
+            ("a*b*c", "a*x*c", true),
+            ("room:7", "room:7", true),
+            ("room:7", "room:8", false),
+            ("room:*", "chat:*", false),
+            ("room:*", "room", false),
+            ("*:7", "*:8", false),
+        ] {
+            let [one, other] = [one, other].map(Pattern::new);
+            assert_eq!(one.overlaps(&other), overlap, "{one} {other}");
+            assert_eq!(other.overlaps(&one), overlap, "{other} {one}");
+        }
     }
 
     #[test]

@@ -250,12 +250,6 @@ pub struct ClientFrame<'a> {
     /// In `connect` and `subscribe`: number of earlier messages of each topic, or `null`.
     #[serde(borrow, default, deserialize_with = "present")]
     pub last: Option<&'a RawValue>,
-    /// In `publish`: topic.
-    #[serde(borrow, default)]
-    pub topic: Option<&'a RawValue>,
-    /// In `publish`: whether the message may be dropped without a notice.
-    #[serde(borrow, default)]
-    pub volatile: Option<&'a RawValue>,
     /// In `send`: trace context.
     #[serde(borrow, default)]
     pub traceparent: Option<&'a RawValue>,

@@ -198,22 +198,18 @@ async fn a_misspelt_field_changes_nothing_and_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unknown_fields_and_parameters_are_ignored_with_a_warning_unless_the_caller_is_strict() {
+async fn a_read_ignores_unknown_names_with_a_warning_unless_the_caller_is_strict() {
     let cluster = Cluster::start(1, 1).await;
-    let mut alice = cluster.connect("gw-1", "alice").await;
+    let _alice = cluster.connect("gw-1", "alice").await;
     for api in cluster.apis() {
-        for (query, body, warned) in [
-            (
-                "",
-                json!({ "data": 1, "trace_id": { "a": [1] } }),
-                "field `trace_id`",
-            ),
-            ("", json!({ "data": 1, "event_id": 7 }), "field `event_id`"),
-            ("", json!({ "date": "today", "data": 1 }), "field `date`"),
-            ("", json!({ "data": 1, "é\r\n\"": 1 }), "field `????`"),
-            ("?trace=1", json!({ "data": 1 }), "parameter `trace`"),
+        for (query, field, warned) in [
+            ("", "trace_id", "field `trace_id`"),
+            ("", "é\r\n\"", "field `????`"),
+            ("?trace=1", "users", "parameter `trace`"),
         ] {
-            let path = format!("/v1/users/alice/push{query}");
+            let path = format!("/v1/users:lookup{query}");
+            let mut body = json!({ "users": ["alice"] });
+            body[field] = json!(["alice"]);
             let strict = [("prefer", "wait=5, handling=strict")];
             let refused = cluster
                 .http
@@ -221,17 +217,13 @@ async fn unknown_fields_and_parameters_are_ignored_with_a_warning_unless_the_cal
                 .await
                 .unwrap();
             assert_eq!(refused.status, 400, "{path} {body}");
+
             let answer = cluster.http.post(&api, &path, body).await;
-            assert_eq!(
-                answer.body["outcome"], "delivered",
-                "{path}: {}",
-                answer.body
-            );
+            assert_eq!(answer.body["users"]["alice"]["online"], true, "{answer:?}");
             assert_eq!(
                 answer.headers["warning"],
                 format!("299 - \"unknown {warned} is ignored\"")
             );
-            assert_eq!(alice.expect_push().await, 1);
         }
     }
     // The users of a removed app are not those of the default app.

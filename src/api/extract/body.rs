@@ -109,6 +109,20 @@ pub(crate) async fn json_or_default<T: DeserializeOwned + Default>(
     }
 }
 
+/// Reads the body of a route that takes none. Clients send an empty text, `null` or an empty object
+/// in its place.
+pub(crate) async fn no_fields(request: Request, limits: &ApiLimits) -> Result<(), Error> {
+    #[derive(serde::Deserialize)]
+    struct NoFields {}
+
+    let unknown = unknown_names(&request);
+    let body = bytes(request, limits.body_bytes_max, limits).await?;
+    match text(&body)?.trim_ascii() {
+        "" | "null" => Ok(()),
+        text => parse(text, limits.body_bytes_max, &unknown, None).map(|NoFields {}| ()),
+    }
+}
+
 /// Like [`json`], for a body that may name an app. The field is taken out first, because a
 /// flattened type would hide unknown fields.
 pub(crate) async fn json_in_app<T: DeserializeOwned>(

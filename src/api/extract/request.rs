@@ -24,7 +24,7 @@ use crate::spelling::start_of;
 use crate::{ApiLimits, Error};
 
 pub(crate) use super::body::{
-    JsonText, json, json_in_app, json_of_session, json_or_default, json_text, raw,
+    JsonText, json, json_in_app, json_of_session, json_or_default, json_text, no_fields, raw,
 };
 pub(crate) use super::strict::check;
 
@@ -187,8 +187,17 @@ pub(crate) fn connections(name: &str, ids: &[String]) -> Result<Vec<ConnectionId
     ids.iter().map(id).collect()
 }
 
-/// Checks a list of devices.
-pub(crate) fn devices(devices: &[String]) -> Result<Vec<Arc<str>>, Error> {
+/// Checks the list of devices of a request. Without one the result is empty, which stands for all.
+pub(crate) fn devices(devices: Option<&[String]>) -> Result<Vec<Arc<str>>, Error> {
+    let Some(devices) = devices else {
+        return Ok(Vec::new());
+    };
+    if devices.is_empty() {
+        return Err(Error::bad_request(
+            "devices: the list is empty; name a device, or leave the field out for all of them",
+        ));
+    }
+
     let device =
         |(index, device): (usize, &String)| optional_name(format_args!("devices[{index}]"), device);
     devices.iter().enumerate().map(device).collect()

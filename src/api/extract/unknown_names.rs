@@ -1,6 +1,8 @@
-//! Unknown fields and parameters of a request. They are ignored, because services add their own,
-//! and named in a header `Warning`. A near miss of a known name that is absent is refused, because
-//! the request would do something else than intended.
+//! Unknown fields and parameters of a request.
+//!
+//! A write refuses them all: its caller may count on one to narrow what the request changes or whom
+//! it reaches. A read ignores them, because browsers and proxies add their own, and names them in a
+//! header `Warning`. It refuses only a near miss of a known name that is absent.
 
 use std::sync::Arc;
 
@@ -25,8 +27,8 @@ pub(crate) enum UnknownNames {
 }
 
 impl UnknownNames {
-    /// Treatment that a request asks for: `Prefer: handling=strict` (RFC 7240) refuses all.
-    pub(crate) fn of(headers: &HeaderMap) -> Self {
+    /// Treatment that a read asks for: `Prefer: handling=strict` (RFC 7240) refuses all.
+    pub(crate) fn of_read(headers: &HeaderMap) -> Self {
         let lines = headers
             .get_all(const { HeaderName::from_static("prefer") })
             .iter()

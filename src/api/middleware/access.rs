@@ -8,6 +8,7 @@ mod browsers;
 mod connections;
 pub(crate) mod credentials;
 
+use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::Method;
 use axum::http::request::Parts;
@@ -29,7 +30,7 @@ use crate::extract::sse;
 use crate::extract::tenant;
 use crate::extract::unknown_names::UnknownNames;
 use crate::extract::validity::Validity;
-use crate::route::{PathRoutes, Route, RouteTable};
+use crate::route::{Handler, PathRoutes, Route, RouteTable};
 use crate::rule::{Access, Reach, Rule, is_goim_path};
 use crate::{AccessPolicy, Api, Error, KeyPolicy};
 
@@ -148,7 +149,11 @@ fn handle(
     request: Request,
 ) -> BoxFuture<'static, Response> {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-    let answer = (route.handler)(request, api.clone());
+    let answer = if has_stray_body(route, &request) {
+        Box::pin(handle_without_body(api.clone(), route.handler, request))
+    } else {
+        (route.handler)(request, api.clone())
+    };
     if !validity.can_end() || route.rule.checks_validity {
         return answer;
     }
@@ -162,6 +167,25 @@ fn handle(
             Err(ended) => ended.applied(Applied::Unknown).into_response(),
         }
     })
+}
+
+/// Whether a write has a body that its handler would not read.
+fn has_stray_body(route: &Route, request: &Request) -> bool {
+    route.body.is_none()
+        && route.is_write()
+        && !route.is_foreign()
+        && !request.body().is_end_stream()
+}
+
+/// Runs a handler that takes no body, unless the body of the request has a field.
+async fn handle_without_body(api: Api, handler: Handler, request: Request) -> Response {
+    let (parts, body) = request.into_parts();
+    let whole = Request::from_parts(parts.clone(), body);
+
+    match request::no_fields(whole, &api.limits).await {
+        Ok(()) => handler(Request::from_parts(parts, Body::empty()), api).await,
+        Err(refused) => refused.into_response(),
+    }
 }
 
 /// Refuses requests that need the state while the process loads it. This precedes the check of the

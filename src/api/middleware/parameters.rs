@@ -1,27 +1,44 @@
-//! Check of query parameters, and the warnings about [unknown
-//! names](crate::extract::unknown_names). The interface of goim has parameters of its own, and
-//! ignores others as goim does.
+//! Check of the query parameters and the conditions of a request against those of its route. The
+//! interfaces of goim and Pusher ignore [unknown names](crate::extract::unknown_names), as their
+//! originals do.
 
 use axum::http::Method;
+use axum::http::header::{HeaderName, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use axum::http::request::Parts;
 use smallvec::SmallVec;
 
 use crate::extract::request::Query;
 use crate::extract::unknown_names::UnknownNames;
 use crate::route::{Route, RouteTable};
-use crate::rule::is_goim_path;
 use crate::{Error, spelling};
 
 type Names<'a> = SmallVec<[&'a str; 8]>;
 
-/// Checks the parameters of a request. The result collects the warnings for its answer.
+/// Headers that make a write depend on the state of its target.
+const CONDITIONS: [(HeaderName, &str); 3] = [
+    (IF_MATCH, "If-Match"),
+    (IF_NONE_MATCH, "If-None-Match"),
+    (IF_UNMODIFIED_SINCE, "If-Unmodified-Since"),
+];
+
+/// Checks the parameters of a request. The result says how its body is read, and collects the
+/// warnings for its answer.
 pub(super) fn check(
     table: &RouteTable,
     route: &Route,
     request: &Parts,
 ) -> Result<UnknownNames, Error> {
-    let unknown = UnknownNames::of(&request.headers);
-    if request.uri.query().is_none() || is_goim_path(route.path) {
+    if route.is_foreign() {
+        return Ok(UnknownNames::Ignored);
+    }
+
+    let unknown = if route.is_write() {
+        check_conditions(route, request)?;
+        UnknownNames::Refused
+    } else {
+        UnknownNames::of_read(&request.headers)
+    };
+    if request.uri.query().is_none() {
         return Ok(unknown);
     }
 
@@ -40,6 +57,19 @@ pub(super) fn check(
     check_names(&names, known, &unknown)
         .map_err(|why| Error::bad_request(format!("query: {why}")))?;
     Ok(unknown)
+}
+
+/// Refuses a condition that the route would not test.
+fn check_conditions(route: &Route, request: &Parts) -> Result<(), Error> {
+    for (header, name) in CONDITIONS {
+        let is_declared = || route.parameters().any(|known| known.name == name);
+        if request.headers.contains_key(header) && !is_declared() {
+            return Err(Error::bad_request(format!(
+                "{name}: this route takes no such condition"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn check_names(names: &[&str], known: &[&str], unknown: &UnknownNames) -> Result<(), String> {

@@ -17,6 +17,11 @@ use crate::route::parameter::{name, text, topic};
 use crate::routes::apps::fields;
 use crate::routes::watch;
 
+fn devices() -> (&'static str, Value) {
+    let limits = json!({"items": text(0, NAME_BYTES_MAX), "minItems": 1});
+    ("devices", limits)
+}
+
 fn limits_of_pushes(limits: &ApiLimits) -> Vec<(&'static str, Value)> {
     vec![
         ("event", text(0, NAME_BYTES_MAX)),
@@ -24,7 +29,7 @@ fn limits_of_pushes(limits: &ApiLimits) -> Vec<(&'static str, Value)> {
             "timeout_ms",
             json!({"minimum": 1, "maximum": limits.timeout_max.as_millis()}),
         ),
-        ("devices", json!({"items": text(0, NAME_BYTES_MAX)})),
+        devices(),
         ("rate_per_s", json!({"maximum": u32::MAX})),
     ]
 }
@@ -70,7 +75,7 @@ fn limits_of_requests(schema: &str, limits: &ApiLimits) -> Vec<(&'static str, Va
         "DisconnectBody" => vec![
             ("code", json!({"minimum": 4000, "maximum": 4999})),
             ("reason", text(0, 123)),
-            ("devices", json!({"items": text(0, NAME_BYTES_MAX)})),
+            devices(),
             ("timeout_ms", wait),
         ],
         "BanBody" => vec![("reason", text(0, TEXT_BYTES_MAX)), ("timeout_ms", wait)],
@@ -89,6 +94,7 @@ fn limits_of_requests(schema: &str, limits: &ApiLimits) -> Vec<(&'static str, Va
             ),
         ],
         "WebhookBody" => vec![
+            ("name", name()),
             ("url", json!({"format": "uri", "maxLength": TEXT_BYTES_MAX})),
             ("types", json!({"items": {"enum": watch::TYPES}})),
             ("user", text(1, USER_BYTES_MAX)),

@@ -16,7 +16,7 @@ use switchboard_directory::Role;
 
 use crate::Api;
 use crate::extract::request;
-use crate::rule::{Rule, is_goim_path};
+use crate::rule::{Access, Rule, is_goim_path};
 use failure::Failure;
 use parameter::Parameter;
 
@@ -81,6 +81,16 @@ impl Route {
             summary,
             ..self
         }
+    }
+
+    /// Whether the route changes or sends something.
+    pub(crate) fn is_write(&self) -> bool {
+        !matches!(self.method, "GET" | "HEAD") && self.rule.access != Access::Role(Role::Read)
+    }
+
+    /// Whether the route belongs to the interface of goim or of Pusher.
+    pub(crate) fn is_foreign(&self) -> bool {
+        self.rule.access == Access::Pusher || is_goim_path(self.path)
     }
 
     pub(crate) fn parameters(&self) -> impl Iterator<Item = &'static Parameter> + use<> {

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use switchboard_directory::Revision;
-use switchboard_push::view::VIEW_AGE_MAX;
+use switchboard_push::view::{AtRevision, VIEW_AGE_MAX, View};
 use switchboard_wire::http::{Applied, ErrorCode};
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused};
 use switchboard_wire::request::DirectoryRequest;
 
+use crate::extract::read::Freshness;
+use crate::extract::request::Query;
 use crate::{Api, Error};
 
 /// Maximum wait for this process to apply a change.
@@ -19,6 +21,19 @@ pub(super) async fn commit(api: &Api, request: DirectoryRequest) -> Result<Revis
         Answer::Changed(changed) => changed.map_err(refused),
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
     }
+}
+
+/// Waits until this process shows all earlier changes, for a change that builds on them.
+pub(super) async fn until_current(api: &Api) -> Result<(), Error> {
+    let fresh = Freshness::from_query(&Query::default(), &api.limits)?;
+    let now = |view: &dyn View| AtRevision {
+        value: (),
+        revision: view.revision(),
+    };
+
+    let read = fresh.read(api.backend.view(), now).await;
+    read.map_err(|error| error.applied(Applied::No))?;
+    Ok(())
 }
 
 /// Waits until this process has applied a change. So a caller can use a new key, and a revoked one

@@ -65,6 +65,9 @@ pub(crate) fn op(index: usize, body: OpBody) -> Result<Op, Error> {
                 if_version: body.if_version,
             })
         }
+        "join" | "leave" if body.user.is_some() => Err(refused(
+            "user: topics belong to the whole session; a user has `join_member` and `leave_member`",
+        )),
         // The directory records topics by session, not by connection. So a serial is ignored here.
         "join" => Ok(Op::Join {
             topics: topics(index, body.topics)?,

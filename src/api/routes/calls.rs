@@ -163,7 +163,7 @@ async fn read(api: &Api, to: Result<Who, Error>, request: Request) -> Result<Cal
     }
 
     let event = request::name("event", &body.event)?;
-    let devices = request::devices(&body.devices)?;
+    let devices = request::devices(body.devices.as_deref())?;
     let to = to?;
     if wait_ms > 0 && matches!(to, Who::Holder(_)) {
         return Err(Error::bad_request(

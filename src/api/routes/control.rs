@@ -97,7 +97,7 @@ async fn disconnect(
     let except = request::connections("except", &body.except)?;
     let whom = Whom::User {
         user,
-        devices: request::devices(&body.devices)?,
+        devices: request::devices(body.devices.as_deref())?,
         except,
     };
 

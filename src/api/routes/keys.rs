@@ -133,12 +133,7 @@ fn key(body: &KeyBody, hash: KeyHash, now_ms: u64) -> Result<ApiKey, Error> {
         )));
     }
 
-    let mut users = Vec::new();
-    let mut topics = Vec::new();
-    if !body.users.is_empty() || !body.topics.is_empty() {
-        users = ApiKey::stored_patterns(patterns("users", &body.users)?);
-        topics = ApiKey::stored_patterns(patterns("topics", &body.topics)?);
-    }
+    let [users, topics] = reach(body)?;
 
     Ok(ApiKey {
         name,
@@ -150,6 +145,27 @@ fn key(body: &KeyBody, hash: KeyHash, now_ms: u64) -> Result<ApiKey, Error> {
         until_ms: end(body, now_ms)?,
         created_ms: now_ms,
     })
+}
+
+/// Stored patterns of the users and of the topics of a key.
+fn reach(body: &KeyBody) -> Result<[Vec<Arc<str>>; 2], Error> {
+    let named_users = body.users.as_deref().unwrap_or_default();
+    let named_topics = body.topics.as_deref().unwrap_or_default();
+    if !named_users.is_empty() || !named_topics.is_empty() {
+        let users = ApiKey::stored_patterns(patterns("users", named_users)?);
+        let topics = ApiKey::stored_patterns(patterns("topics", named_topics)?);
+        return Ok([users, topics]);
+    }
+
+    // Lists show a key without limits with two empty lists. One alone is meant as a limit.
+    let list = match (&body.users, &body.topics) {
+        (Some(_), None) => "users",
+        (None, Some(_)) => "topics",
+        _ => return Ok([Vec::new(), Vec::new()]),
+    };
+    Err(Error::bad_request(format!(
+        "{list}: the list is empty; name a pattern, or leave the field out for a key without limits"
+    )))
 }
 
 fn role((index, text): (usize, &String)) -> Result<Role, Error> {
@@ -342,21 +358,21 @@ mod tests {
             ),
             (
                 KeyBody {
-                    users: texts(""),
+                    users: Some(texts("")),
                     ..body()
                 },
                 "users[0]: ",
             ),
             (
                 KeyBody {
-                    topics: texts("a\nb"),
+                    topics: Some(texts("a\nb")),
                     ..body()
                 },
                 "topics[0]: ",
             ),
             (
                 KeyBody {
-                    users: vec!["a".into(); 33],
+                    users: Some(vec!["a".into(); 33]),
                     ..body()
                 },
                 "users: 33",

@@ -47,14 +47,15 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_app(Role::Admin, Reach::All).audited("member_rule.set"),
         parameters: &[parameter::RULE],
-        description: "Waits up to 3 s until all gateways and servers have reported their members.",
+        description: "A rule keeps what the body leaves out. The request waits up to 3 s until all gateways and \
+                      servers have reported their members.",
         body: Some(Content::of::<MemberRuleBody>(r#"{"topics":["room:*"]}"#)),
         answers: &[Success::json::<MemberRuleInfo>(200, "The rule.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
         ..Route::new("PUT", "/v1/member-rules/{name}", |request, api| {
             put.call(request, api)
         })
-        .named("setMemberRule", "Create or replace a member rule")
+        .named("setMemberRule", "Create or change a member rule")
     },
     Route {
         rule: Rule::of_app(Role::Admin, Reach::All).audited("member_rule.remove"),
@@ -96,7 +97,11 @@ async fn put(
 ) -> Result<Response, Error> {
     let name = tenant.stored(&request::name("name", name.text())?);
     let body = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
-    let rule = Arc::new(rule(name, &body)?);
+    admin_changes::until_current(&api).await?;
+    let current = api.backend.member_rules();
+    let of_app = current.of_app(tenant.app());
+    let former = of_app.and_then(|of_app| of_app.rules.iter().find(|rule| rule.name == name));
+    let rule = Arc::new(rule(name, &body, former.map(Arc::as_ref))?);
 
     let answer = info(&rule);
     let revision = admin_changes::commit(&api, DirectoryRequest::PutMemberRule(rule)).await?;
@@ -128,8 +133,16 @@ async fn until_reported(api: &Api, tenant: &Tenant) {
     }
 }
 
-fn rule(name: Arc<str>, body: &MemberRuleBody) -> Result<MemberRule, Error> {
-    let topics = keys::patterns("topics", &body.topics)?;
+/// Rule that results from a body and the `former` rule with its name.
+fn rule(
+    name: Arc<str>,
+    body: &MemberRuleBody,
+    former: Option<&MemberRule>,
+) -> Result<MemberRule, Error> {
+    let topics = match &body.topics {
+        Some(topics) => keys::patterns("topics", topics)?,
+        None => former.map(|rule| rule.topics.clone()).unwrap_or_default(),
+    };
     if topics.is_empty() {
         return Err(Error::bad_request(
             "topics: name at least one pattern, such as room:* or *",
@@ -137,10 +150,11 @@ fn rule(name: Arc<str>, body: &MemberRuleBody) -> Result<MemberRule, Error> {
     }
 
     let grace_ms = message_rules::limit("grace_ms", body.grace_ms, &(0..=PRESENCE_GRACE_MS_MAX))?;
+    let former_grace_ms = former.map_or(MEMBER_GRACE_MS_DEFAULT, |rule| rule.grace_ms);
     Ok(MemberRule {
         name,
         topics,
-        grace_ms: grace_ms.unwrap_or(MEMBER_GRACE_MS_DEFAULT),
+        grace_ms: grace_ms.unwrap_or(former_grace_ms),
         since: 0,
     })
 }

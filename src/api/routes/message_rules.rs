@@ -44,8 +44,8 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_app(Role::Admin, Reach::All).audited("rule.set"),
         parameters: &[parameter::RULE],
-        description: "Replaces the whole rule with this name. The most specific pattern of all rules decides the limits \
-                      of a stream.",
+        description: "A rule keeps what the body leaves out. The most specific pattern of all rules decides the limits \
+                      of a stream, and a limit that is left out falls for no stream.",
         body: Some(Content::of::<MessageRuleBody>(
             r#"{"topics":["room:*"],"count":100,"age_s":3600}"#,
         )),
@@ -54,7 +54,7 @@ pub(crate) const ROUTES: &[Route] = &[
         ..Route::new("PUT", "/v1/message-rules/{name}", |request, api| {
             put.call(request, api)
         })
-        .named("setMessageRule", "Create or replace a message rule")
+        .named("setMessageRule", "Create or change a message rule")
     },
     Route {
         rule: Rule::of_app(Role::Admin, Reach::All).audited("rule.remove"),
@@ -121,7 +121,8 @@ async fn put(
 ) -> Result<Response, Error> {
     let name = tenant.stored(&request::name("name", name.text())?);
     let body = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
-    let rule = rule(name, &body)?;
+    admin_changes::until_current(&api).await?;
+    let rule = rule(name, &body, &api.backend.view().message_rules())?;
 
     let answer = details(&rule);
     let revision = change(&api, RuleRequest::Put(Arc::new(rule))).await?;
@@ -159,27 +160,40 @@ async fn change(api: &Api, request: RuleRequest) -> Result<Revision, Error> {
     Ok(revision)
 }
 
-fn rule(name: Arc<str>, body: &MessageRuleBody) -> Result<MessageRule, Error> {
-    let topics = keys::patterns("topics", &body.topics)?;
-    let users = keys::patterns("users", &body.users)?;
-    if topics.is_empty() && users.is_empty() {
+/// Rule that results from a body and the `current` rules.
+fn rule(
+    name: Arc<str>,
+    body: &MessageRuleBody,
+    current: &MessageRules,
+) -> Result<MessageRule, Error> {
+    let mut rule = current.named(&name).cloned().unwrap_or(MessageRule {
+        name,
+        topics: Vec::new(),
+        users: Vec::new(),
+        retention: Retention::DEFAULT,
+        is_preset: false,
+    });
+    rule.is_preset = false;
+
+    if let Some(topics) = &body.topics {
+        rule.topics = keys::patterns("topics", topics)?;
+    }
+    if let Some(users) = &body.users {
+        rule.users = keys::patterns("users", users)?;
+    }
+    if rule.topics.is_empty() && rule.users.is_empty() {
         return Err(Error::bad_request(
             "topics, users: name at least one pattern, such as room:* or *",
         ));
     }
 
-    let retention = Retention {
-        count: limit("count", body.count, &RETAINED_COUNT)?.unwrap_or(Retention::DEFAULT.count),
-        age_s: limit("age_s", body.age_s, &RETAINED_AGE_S)?.unwrap_or(Retention::DEFAULT.age_s),
-        bytes: limit("bytes", body.bytes, &RETAINED_BYTES)?.unwrap_or(Retention::DEFAULT.bytes),
+    let kept = current.retention_without_loss(&rule);
+    rule.retention = Retention {
+        count: limit("count", body.count, &RETAINED_COUNT)?.unwrap_or(kept.count),
+        age_s: limit("age_s", body.age_s, &RETAINED_AGE_S)?.unwrap_or(kept.age_s),
+        bytes: limit("bytes", body.bytes, &RETAINED_BYTES)?.unwrap_or(kept.bytes),
     };
-    Ok(MessageRule {
-        name,
-        topics,
-        users,
-        retention,
-        is_preset: false,
-    })
+    Ok(rule)
 }
 
 /// Checks an optional number of a rule.

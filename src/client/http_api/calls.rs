@@ -58,8 +58,15 @@ impl Call {
 
     /// Accepts only a connection of this device. Further uses add devices.
     #[must_use]
-    pub fn device(mut self, device: impl Into<String>) -> Self {
-        self.body.devices.push(device.into());
+    pub fn device(self, device: impl Into<String>) -> Self {
+        self.devices([device])
+    }
+
+    /// Accepts only a connection of these devices. If there is none, the call is refused.
+    #[must_use]
+    pub fn devices(mut self, devices: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let named = self.body.devices.get_or_insert_default();
+        named.extend(devices.into_iter().map(Into::into));
         self
     }
 

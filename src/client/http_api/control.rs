@@ -7,8 +7,7 @@ use super::{ApiRequest, Client, Error, encoded, header, json, query};
 use switchboard_wire::http::{DisconnectAnswer, DisconnectBody, ErrorCode, MetaAnswer};
 
 impl Client {
-    /// Closes the connections of a user, and waits until they are gone. An empty list of
-    /// `devices` means every device.
+    /// Closes the connections of a user, and waits until they are gone.
     ///
     /// # Errors
     /// See [`Error`]. A user without connections is no error.

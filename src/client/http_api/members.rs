@@ -44,8 +44,9 @@ pub struct UserTopic {
 }
 
 impl Client {
-    /// Creates or replaces a rule that tracks the members of the topics with these patterns. A user
-    /// stays a member for `grace` after the last subscription; `None` means 1.5 s.
+    /// Creates or changes a rule that tracks the members of the topics with these patterns. A user
+    /// stays a member for `grace` after the last subscription. With `None` a rule keeps its grace,
+    /// and a new one has 1.5 s.
     ///
     /// # Errors
     /// See [`Error`].
@@ -56,7 +57,7 @@ impl Client {
         grace: Option<Duration>,
     ) -> Result<MemberRuleInfo, Error> {
         let rule = MemberRuleBody {
-            topics: topics.iter().map(|text| text.as_ref().to_owned()).collect(),
+            topics: Some(topics.iter().map(|text| text.as_ref().to_owned()).collect()),
             grace_ms: grace.map(|grace| u64::try_from(grace.as_millis()).unwrap_or(u64::MAX)),
         };
 

@@ -153,11 +153,17 @@ impl Push {
         self
     }
 
-    /// Sends only to this device. Further calls add devices. Without a call, as after a loop over
-    /// an empty list, the message goes to every device.
+    /// Sends only to this device. Further calls add devices.
     #[must_use]
-    pub fn device(mut self, device: impl Into<String>) -> Self {
-        self.body.devices.push(device.into());
+    pub fn device(self, device: impl Into<String>) -> Self {
+        self.devices([device])
+    }
+
+    /// Sends only to these devices. If there is none, the push is refused.
+    #[must_use]
+    pub fn devices(mut self, devices: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let named = self.body.devices.get_or_insert_default();
+        named.extend(devices.into_iter().map(Into::into));
         self
     }
 

@@ -10,7 +10,7 @@ use super::MessageRule;
 use crate::changes::changes;
 use crate::pattern::Pattern;
 use crate::scope;
-use crate::streams::{StoreChoice, Stream, StreamKind, StreamName};
+use crate::streams::{Retention, StoreChoice, Stream, StreamKind, StreamName};
 
 /// Rules of an app that has or had one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,6 +119,31 @@ impl MessageRules {
         Some((parsed.source.generation, rule))
     }
 
+    /// Rule with this stored name.
+    pub fn named(&self, name: &str) -> Option<&MessageRule> {
+        let of_app = self.of_app(scope::app_of(name))?;
+        let place = of_app.place_of(name).ok()?;
+        Some(&of_app.rules[place])
+    }
+
+    /// Limits of a new or changed rule, raised to those of each rule from which one of its new
+    /// patterns can take a stream.
+    pub fn retention_without_loss(&self, rule: &MessageRule) -> Retention {
+        let app = scope::app_of(&rule.name).unwrap_or_default();
+        let Some(parsed) = self.by_app.get(app) else {
+            return rule.retention;
+        };
+
+        let of_users = displaced(&rule.name, &rule.users, &parsed.users);
+        let of_topics = displaced(&rule.name, &rule.topics, &parsed.topics);
+        let raise = |own: Retention, other: &MessageRule| Retention {
+            count: own.count.max(other.retention.count),
+            age_s: own.age_s.max(other.retention.age_s),
+            bytes: own.bytes.max(other.retention.bytes),
+        };
+        of_users.chain(of_topics).fold(rule.retention, raise)
+    }
+
     /// Store of the cluster, if it has chosen one.
     pub fn store(&self) -> Option<StoreChoice> {
         self.store
@@ -181,4 +206,27 @@ impl MessageRules {
             .chain(of_apps)
             .collect()
     }
+}
+
+/// Rules among the `current` patterns that can lose a stream if the rule `name` gets `texts`.
+fn displaced<'a>(
+    name: &'a str,
+    texts: &[Arc<str>],
+    current: &'a [(Pattern, Arc<MessageRule>)],
+) -> impl Iterator<Item = &'a MessageRule> + use<'a> {
+    let is_new = |added: &Pattern| {
+        !current
+            .iter()
+            .any(|(pattern, rule)| pattern == added && *rule.name == *name)
+    };
+    let added = texts.iter().map(|text| Pattern::new(text)).filter(is_new);
+    let added: Vec<Pattern> = added.collect();
+
+    let loses = move |(pattern, rule): &&(Pattern, Arc<MessageRule>)| {
+        let rank = (pattern.generality(), &*rule.name);
+        added
+            .iter()
+            .any(|added| (added.generality(), name) < rank && added.overlaps(pattern))
+    };
+    current.iter().filter(loses).map(|(_, rule)| &**rule)
 }

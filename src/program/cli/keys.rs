@@ -203,8 +203,8 @@ async fn create(args: &CreateArgs) -> Result<(), CommandError> {
         expires: until.clone(),
         ttl: lasts.map(|time| format!("{}ms", time.as_millis())),
         rate_per_second: *rate,
-        users: users.clone(),
-        topics: topics.clone(),
+        users: Some(users.clone()),
+        topics: Some(topics.clone()),
     };
 
     let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");

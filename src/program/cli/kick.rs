@@ -74,7 +74,7 @@ async fn kick_user(args: &KickArgs, client: &ApiClient, user: &str) -> Result<()
     let mut body = DisconnectBody::default();
     body.code = Some(args.code);
     body.reason.clone_from(&args.reason);
-    body.devices.clone_from(&args.device);
+    body.devices = (!args.device.is_empty()).then(|| args.device.clone());
     let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
     let path = format!("/v1/users/{}/disconnect", encoded(user));
     let answer = client

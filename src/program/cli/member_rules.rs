@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::http::Method;
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{Args, Subcommand};
 use switchboard_directory::limits::PRESENCE_GRACE_MS_MAX;
 use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{MemberRuleBody, MemberRuleInfo, MemberRuleList};
@@ -37,7 +37,7 @@ enum MemberRulesVerb {
         #[command(flatten)]
         api: ApiOptions,
     },
-    /// Create a rule, or replace the whole rule with this name
+    /// Create a rule, or change the rule with this name. It keeps what is not given
     Set(Box<SetRuleArgs>),
     /// Remove a rule. Its members leave, and their subscriptions stay
     Remove {
@@ -50,7 +50,6 @@ enum MemberRulesVerb {
 
 /// Settings of a rule.
 #[derive(Debug, Clone, Args)]
-#[command(group = ArgGroup::new("patterns").args(["topics", "topic"]).multiple(true).required(true))]
 struct SetRuleArgs {
     /// Name of the rule
     name: String,
@@ -60,7 +59,7 @@ struct SetRuleArgs {
     /// One pattern of topics, which may contain commas. Repeatable
     #[arg(long, value_name = "PATTERN")]
     topic: Vec<String>,
-    /// Time for which a user stays a member after the last subscription. By default, 1500ms
+    /// Time for which a user stays a member after the last subscription. In a new rule, 1500ms
     #[arg(long, value_name = "TIME", value_parser = grace_ms)]
     grace: Option<u64>,
     #[command(flatten)]
@@ -105,8 +104,9 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
 }
 
 async fn set(args: &SetRuleArgs) -> Result<(), CommandError> {
+    let topics: Vec<String> = args.topics.iter().chain(&args.topic).cloned().collect();
     let body = MemberRuleBody {
-        topics: args.topics.iter().chain(&args.topic).cloned().collect(),
+        topics: (!topics.is_empty()).then_some(topics),
         grace_ms: args.grace,
     };
     let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");

@@ -41,22 +41,25 @@ fn advice_on_json(text: &str) -> &'static str {
     }
 }
 
-/// Names in a list with commas. A flag without any is an error, because the message would reach
-/// more connections than the caller expects.
-pub(super) fn named(flag: &str, names: &[String]) -> Result<Vec<String>, CommandError> {
+/// Names in a list with commas; `None` without the flag. A flag without any name is an error,
+/// because the message would reach more connections than the caller expects.
+pub(super) fn named(flag: &str, names: &[String]) -> Result<Option<Vec<String>>, CommandError> {
+    if names.is_empty() {
+        return Ok(None);
+    }
+
     let given = names
         .iter()
         .map(|name| name.trim())
         .filter(|name| !name.is_empty());
     let given: Vec<String> = given.map(str::to_owned).collect();
-
-    if given.is_empty() && !names.is_empty() {
+    if given.is_empty() {
         return Err(CommandError::new(
             Exit::Usage,
             format!("{flag} is empty: give a name, or omit the flag"),
         ));
     }
-    Ok(given)
+    Ok(Some(given))
 }
 
 fn read(file: &Path) -> Result<String, CommandError> {

@@ -246,7 +246,7 @@ fn body(message: &MessageArgs) -> Result<PushBody, CommandError> {
         ack: Ack::from(message.ack),
         timeout_ms: Some(clock::millis(message.ack_limit())),
         devices: named("--device", &message.devices)?,
-        except: named("--except", &message.except)?,
+        except: named("--except", &message.except)?.unwrap_or_default(),
         ttl_ms: message.ttl.map(clock::millis),
         store: message.storing.store,
         ..PushBody::default()

@@ -13,9 +13,14 @@ pub struct CallBody {
     /// Payload: any JSON; `null` without a value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data: Option<Box<RawValue>>,
-    /// Only a connection of these devices; empty: of any.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub devices: Vec<String>,
+    /// Only a connection of these devices, at least one; default: of any.
+    #[serde(
+        default,
+        deserialize_with = "super::present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    pub devices: Option<Vec<String>>,
     /// Maximum wait for a connection of the user, in ms, up to 300,000. None by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,

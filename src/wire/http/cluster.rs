@@ -134,7 +134,6 @@ pub enum MemberRole {
 /// Body of `POST /v1/cluster/members`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
 pub struct AddMemberBody {
     /// Id of the new node, which was never used before.
     pub id: u64,
@@ -148,7 +147,6 @@ pub struct AddMemberBody {
 /// Body of `POST /v1/cluster/transfer-leader`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
 pub struct TransferLeaderBody {
     /// Id of the new leader.
     pub to: u64,

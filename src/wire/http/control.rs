@@ -17,9 +17,14 @@ pub struct DisconnectBody {
     /// Connections that stay open.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub except: Vec<String>,
-    /// Only connections of these devices; empty: all.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub devices: Vec<String>,
+    /// Only connections of these devices, at least one; default: all.
+    #[serde(
+        default,
+        deserialize_with = "super::present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    pub devices: Option<Vec<String>>,
     /// Maximum wait until the connections are gone, in ms; 0: no wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// Body of `POST /v1/gateways/{id}/drain`; optional.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct DrainBody {
     /// Clients that are told to leave per second; 0: all at once.
     pub rate_per_s: u32,

@@ -21,9 +21,11 @@ pub struct KeyBody {
     pub rate_per_second: u32,
     /// Patterns of the users that the key may reach. A key without any patterns reaches all users
     /// and topics, and any other key only what it names.
-    pub users: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub users: Option<Vec<String>>,
     /// Patterns of the topics that the key may reach.
-    pub topics: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topics: Option<Vec<String>>,
 }
 
 /// Key as lists show it, without its text.

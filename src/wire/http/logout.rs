@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// Body of `POST /v1/users/{user}/logout`; optional.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct LogoutBody {
     /// Tokens issued before this time are refused, RFC 3339; default: now.
     #[serde(skip_serializing_if = "Option::is_none")]

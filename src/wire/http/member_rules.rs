@@ -2,12 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Body of `PUT /v1/member-rules/{name}`.
+/// Body of `PUT /v1/member-rules/{name}`. A rule keeps what the body leaves out.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberRuleBody {
     /// Patterns of the topics whose members the directory records; at least one.
-    pub topics: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topics: Option<Vec<String>>,
     /// Time for which a user stays a member after the last subscription, in ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace_ms: Option<u64>,

@@ -2,15 +2,18 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Body of `PUT /v1/message-rules/{name}`, with at least one pattern.
+/// Body of `PUT /v1/message-rules/{name}`. A rule keeps what the body leaves out, and has at least
+/// one pattern.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct MessageRuleBody {
     /// Patterns of the topics whose messages are stored.
-    pub topics: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topics: Option<Vec<String>>,
     /// Patterns of the users who have an inbox.
-    pub users: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub users: Option<Vec<String>>,
     /// Maximum number of messages in each stream.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,

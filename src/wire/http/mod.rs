@@ -36,7 +36,6 @@ mod upstream;
 mod webhooks;
 
 use serde::{Deserialize, Deserializer};
-use serde_json::value::RawValue;
 
 pub use super::raw_value::RawValueEq;
 pub use super::receipt::{Ack, ReplyError, TargetStatus};
@@ -95,9 +94,15 @@ pub use webhooks::{
     WebhookList, WebhookStatus,
 };
 
-/// Deserializes an optional field whose `null` is a value like any other.
-fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
-    Box::<RawValue>::deserialize(from).map(Some)
+/// Deserializes a field that may be absent. Its `null` is no absence: it is a value of a raw field,
+/// and an error in place of a list.
+///
+/// # Errors
+/// Those of `T`.
+pub fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(from).map(Some)
 }
 
 fn is_zero<T: Default + PartialEq>(number: &T) -> bool {

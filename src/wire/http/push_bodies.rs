@@ -28,9 +28,14 @@ pub struct PushBody {
     /// Maximum wait for `ack`, in ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
-    /// Only these devices of the user; empty: all.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub devices: Vec<String>,
+    /// Only these devices of the user, at least one; default: all.
+    #[serde(
+        default,
+        deserialize_with = "super::present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    pub devices: Option<Vec<String>>,
     /// Excluded connections.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub except: Vec<String>,
@@ -73,8 +78,13 @@ pub struct UsersPushBody {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
     /// As in [`PushBody`].
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub devices: Vec<String>,
+    #[serde(
+        default,
+        deserialize_with = "super::present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    pub devices: Option<Vec<String>>,
     /// As in [`PushBody`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub except: Vec<String>,

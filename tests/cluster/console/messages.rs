@@ -1,9 +1,10 @@
 //! Message rules, stored pushes, and the messages on the pages of users and topics.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Browser, HOSTILE, PHONE};
 use crate::harness::{Cluster, eventually};
+use crate::retention::story::request;
 use crate::stored::redis::{PORT, Redis, open_store, try_store};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -22,14 +23,38 @@ async fn rules_are_set_and_stored_messages_are_shown_as_text_and_deleted() {
     browser
         .sees(&["The message store is on every directory node."])
         .await;
+
+    // The form overwrites nothing that another operator sets while it is open.
     browser.press("Change chat").await;
     browser.fill("Messages", "4321").await;
+    request(
+        http,
+        api,
+        "PUT /v1/message-rules/chat",
+        json!({ "age_s": 999_999 }),
+    )
+    .await;
     browser.press("Save").await;
     browser.sees(&["4,321"]).await;
-    assert_eq!(
-        http.get(api, "/v1/message-rules").await.body["rules"][0]["topics"],
-        json!(["room:*", "the hall"])
-    );
+    let rule = http.get(api, "/v1/message-rules").await.body["rules"][0].take();
+    assert_eq!(rule["topics"], json!(["room:*", "the hall"]));
+    assert_eq!(rule["age_s"], 999_999);
+
+    browser.press("Create a rule …").await;
+    browser.fill("Name", "news").await;
+    browser.fill("Topics", "mine").await;
+    request(
+        http,
+        api,
+        "PUT /v1/message-rules/news",
+        json!({ "topics": ["theirs"] }),
+    )
+    .await;
+    browser.press("Create").await;
+    browser.sees(&["A rule has this name already"]).await;
+    browser.press("Cancel").await;
+    request(http, api, "DELETE /v1/message-rules/news", Value::Null).await;
+
     assert_usable(&mut browser).await;
     let inbox = "/v1/users/alice/messages";
     eventually("the store answers", async || {

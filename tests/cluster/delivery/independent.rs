@@ -144,26 +144,14 @@ async fn the_largest_batch_reaches_another_gateway_whole_and_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_item_of_a_plain_batch_is_told_that_its_key_is_ignored() {
+async fn an_item_of_a_plain_batch_can_have_no_key() {
     let cluster = Cluster::start(1, 0).await;
     let body = json!({ "items": [{ "user": "alice", "data": 1, "idempotency_key": "k" }] });
-    let (api, strict) = (cluster.node(1).api(), [("prefer", "handling=strict")]);
-    let ignored = cluster
-        .http
-        .send(Method::POST, &api, BATCH, &[], Some(&body))
-        .await
-        .unwrap();
-    assert_eq!(
-        ignored.headers["warning"],
-        "299 - \"unknown field `idempotency_key` is ignored\""
-    );
-    assert_eq!(
-        cluster
-            .http
-            .send(Method::POST, &api, BATCH, &strict, Some(&body))
-            .await
-            .unwrap()
-            .status,
-        400
+
+    let refused = cluster.http.post(&cluster.node(1).api(), BATCH, body).await;
+    let why = refused.body.to_string();
+    assert!(
+        refused.status == 400 && why.contains("idempotency_key"),
+        "{why}"
     );
 }

@@ -17,8 +17,9 @@ const GROWTH_BYTES_MAX: u64 = 384 << 20;
 /// Most requests that are open at once. Their bodies fit into the budget for bodies.
 const REQUESTS: usize = 60;
 
-/// Routes that wait with a body of at most 64 KiB.
-const SMALL_BODIES: [&str; 4] = [
+/// Routes that wait with a body of at most 64 KiB, or without a list.
+const SMALL_BODIES: [&str; 5] = [
+    "POST /v1/sessions/{session}/push",
     "POST /v1/users/{user}/disconnect",
     "POST /v1/users/{user}/subscribe",
     "POST /v1/users/{user}/unsubscribe",

@@ -281,8 +281,8 @@ async fn a_repetition_that_finds_the_socket_closed_arrives_once() {
 async fn a_repetition_for_other_devices_leaves_the_first_copy_known() {
     let cluster = Cluster::start(1, 1).await;
     let former = cut(&cluster, enter(&cluster).await, 0).await;
-    for devices in [json!([]), json!(["tv"]), json!([])] {
-        let fields = json!({ "ttl_ms": 30_000, "devices": devices });
+    for mut fields in [json!({}), json!({ "devices": ["tv"] }), json!({})] {
+        fields["ttl_ms"] = json!(30_000);
         push(&cluster, TO_ALICE, "once", fields).await;
     }
 

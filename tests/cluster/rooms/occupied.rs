@@ -124,21 +124,13 @@ async fn a_filter_without_an_effect_gets_a_warning() {
     let api = &cluster.gateway("gw-1").api();
     let receiver = Receiver::start("secret").await;
 
-    for (mut webhook, warning) in [
-        (
-            json!({ "topic": "doc:*" }),
-            "unknown field `topic` is ignored",
-        ),
-        (
-            json!({ "user": "ann", "types": ["member.left", "topic.vacated"] }),
-            "`topic.vacated` has no user, so the filter hides all such events",
-        ),
-    ] {
-        webhook["url"] = receiver.url.as_str().into();
-        let created = cluster.http.post(api, "/v1/webhooks", webhook).await;
-        assert_eq!(created.status, 201, "{}", created.body);
-        assert_eq!(created.body["warnings"], json!([warning]));
-    }
+    let types = ["member.left", "topic.vacated"];
+    let webhook = json!({ "url": receiver.url, "user": "ann", "types": types });
+    let created = cluster.http.post(api, "/v1/webhooks", webhook).await;
+    assert_eq!(
+        created.body["warnings"],
+        json!(["`topic.vacated` has no user, so the filter hides all such events"])
+    );
 
     // A refused start ends the answer, which a watch does not.
     for (filters, words) in [

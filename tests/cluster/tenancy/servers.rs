@@ -84,7 +84,7 @@ impl Owner {
 
         let drain = format!("/v1/gateways/{}/drain", self.server);
         for method in ["POST", "DELETE", "POST"] {
-            let body = json!({ "force": true });
+            let body = json!({});
             let sent = cluster
                 .http
                 .send(method.parse().unwrap(), api, &drain, &[], Some(&body));

@@ -11,7 +11,7 @@ use switchboard_wire::http::PushBatchAnswer;
 use super::answers::{self, CompletedPush, is_stale};
 use super::body::{PushAddress, PushBatch, PushBody, PushId, PushItem, key_of};
 use super::continuation::{self, Cursor, Items};
-use super::targets::{check_session, processes};
+use super::targets::{check_session, fallback_of, processes};
 use super::{IDEMPOTENCY, no_such_connection, result_lines, send};
 use crate::extract::body_budget::BodyShare;
 use crate::extract::caller::Caller;
@@ -67,11 +67,10 @@ async fn batch(
         cursor,
     } = items_of(body.parse()?, key.is_some(), &api)?;
 
-    // Only independent pushes have this field, so it counts as unknown in `items`.
     if !is_independent && items.iter().any(|item| item.idempotency_key.is_some()) {
-        body.unknown
-            .check("field", "idempotency_key", &[])
-            .map_err(|why| Error::bad_request(format!("items: {why}")))?;
+        return Err(Error::bad_request(
+            "items: unknown field `idempotency_key`; only `independent` pushes have one",
+        ));
     }
 
     // `checks` has an entry for each item, and `requests` one for each item that has passed.
@@ -168,21 +167,26 @@ struct BatchItems<'a> {
 
 /// Selects the list of a batch, and checks its length.
 fn items_of<'a>(batch: PushBatch<'a>, has_key: bool, api: &Api) -> Result<BatchItems<'a>, Error> {
-    let is_independent = batch.items.is_none() && batch.independent.is_some();
+    let is_independent = batch.independent.is_some();
     let mut cursor = None;
-    let items = match (batch.items, batch.independent) {
-        (Some(items), _) => items,
-        (None, Some(_)) if has_key => {
+    let items = match (batch.items, batch.independent, batch.continuation) {
+        (Some(items), None, None) => items,
+        (None, Some(_), None) if has_key => {
             return Err(Error::bad_request(
                 "Idempotency-Key: independent pushes have a field `idempotency_key` each",
             ));
         }
-        (None, Some(items)) => items,
-        (None, None) if let Some(continuation) = batch.continuation => {
+        (None, Some(items), None) => items,
+        (None, None, Some(continuation)) => {
             cursor = Some(Cursor::parse(&continuation.cursor)?);
             continuation.items
         }
-        (None, None) => return Err(Error::bad_request("body: missing field `items`")),
+        (None, None, None) => return Err(Error::bad_request("body: missing field `items`")),
+        _ => {
+            return Err(Error::bad_request(
+                "items, independent, continuation: a batch has exactly one of them",
+            ));
+        }
     };
 
     if items.len() > api.limits.push_items_max {
@@ -229,24 +233,24 @@ fn address_of(
     api: &Api,
 ) -> Result<PushAddress, Error> {
     let key = item.idempotency_key.as_deref().map(str::as_bytes);
-    let target = match (&item.user, &item.connection, &item.topic) {
-        (None, None, None) if let Some(names) = &item.sessions_of => {
-            let fallback = item.fallback.as_deref();
+    let fallback = fallback_of(item.fallback.as_deref(), item.sessions_of.as_deref())?;
+    let target = match (&item.user, &item.connection, &item.topic, &item.sessions_of) {
+        (None, None, None, Some(names)) => {
             let own = processes(&caller.tenant, names, fallback, Vec::new(), None, key)?;
             return Ok(PushAddress {
                 target: own.target,
                 id: id.unwrap_or(own.id),
             });
         }
-        (Some(user), None, None) => Target::User(caller.tenant.user(user)?),
-        (None, Some(text), None) => Target::Connection(
+        (Some(user), None, None, None) => Target::User(caller.tenant.user(user)?),
+        (None, Some(text), None, None) => Target::Connection(
             request::connection(text)?
                 .ok_or_else(|| no_such_connection(text, api.backend.view()))?,
         ),
-        (None, None, Some(topic)) => Target::Topic(caller.tenant.topic(topic)?),
+        (None, None, Some(topic), None) => Target::Topic(caller.tenant.topic(topic)?),
         _ => {
             return Err(Error::bad_request(
-                "user, connection, topic: an item names exactly one of them",
+                "user, connection, topic, sessions_of: an item names exactly one of them",
             ));
         }
     };

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use schemars::JsonSchema;
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 use smallvec::SmallVec;
 use switchboard_directory::scope;
@@ -19,6 +19,7 @@ use switchboard_push::{PushRequest, Storage, Target};
 use switchboard_runtime::{clock, random};
 use switchboard_wire::delivery::KEYED_PREFIX;
 use switchboard_wire::delivery::{Message, MessageId, Payload};
+use switchboard_wire::http::present;
 use switchboard_wire::peer::Ack;
 
 use crate::extract::request;
@@ -64,9 +65,10 @@ macro_rules! body {
             pub(crate) ack: Ack,
             /// Maximum wait for `ack`, in ms.
             pub(crate) timeout_ms: Option<u64>,
-            /// Only these devices of the user; empty: all.
-            #[serde(default)]
-            pub(crate) devices: Vec<String>,
+            /// Only these devices of the user, at least one; default: all.
+            #[serde(default, deserialize_with = "present")]
+            #[schemars(with = "Vec<String>", skip_serializing_if = "Option::is_none")]
+            pub(crate) devices: Option<Vec<String>>,
             /// Excluded connections.
             #[serde(default)]
             pub(crate) except: Vec<String>,
@@ -208,11 +210,6 @@ pub(super) struct BatchContinuation<'a> {
     pub(super) items: Vec<PushItem<'a>>,
 }
 
-/// Reads a field whose `null` is a value like any other.
-fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
-    Deserialize::deserialize(from).map(Some)
-}
-
 impl StreamPush<'_> {
     /// Elements of the payload of a split push, which was parsed from `source`. Other pushes have
     /// none.
@@ -320,9 +317,15 @@ impl PushBody<'_> {
                 "store: only a push to a user or to a topic can be stored",
             ));
         }
-        if ack == Ack::Client && matches!(target, Target::Session(_) | Target::Processes(_)) {
+        let is_for_processes = matches!(target, Target::Session(_) | Target::Processes(_));
+        if is_for_processes && ack == Ack::Client {
             return Err(Error::bad_request(
                 "ack: a push to a session reaches no client; use `written` or `none`",
+            ));
+        }
+        if is_for_processes && (self.devices.is_some() || !self.except.is_empty()) {
+            return Err(Error::bad_request(
+                "devices, except: a push to a session reaches no client, so they select nothing",
             ));
         }
 
@@ -348,7 +351,7 @@ impl PushBody<'_> {
 
         let key_memory_s = limits.key_memory.as_secs().try_into().unwrap_or(u32::MAX);
         Ok(PushRequest {
-            devices: shared(request::devices(&self.devices)?),
+            devices: shared(request::devices(self.devices.as_deref())?),
             except: shared(request::connections("except", &self.except)?),
             rate_per_s,
             may_wait: ttl_ms.is_some_and(|ttl_ms| ttl_ms > 0),

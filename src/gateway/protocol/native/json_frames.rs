@@ -254,7 +254,7 @@ pub(super) fn read(text: &str) -> ClientRequest {
                 String::from("the \"event\" of a send frame is a text"),
             ),
         },
-        ("publish", _) => match PublishRequest::read(&frame) {
+        ("publish", _) => match PublishRequest::read(text) {
             Ok(request) => ClientRequest::Publish(Box::new(request)),
             Err(why) => refuse("bad_request", why),
         },

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
-use switchboard_wire::client::{ClientFrame, RawValueEq};
+use switchboard_wire::client::RawValueEq;
 
 use super::recovery_request::RecoveryRequest;
 
@@ -52,6 +53,9 @@ impl PartialEq for RefreshRequest {
     }
 }
 
+/// Maximum length of an error that quotes a client's text.
+const ERROR_CHARS_MAX: usize = 256;
+
 /// Request to publish a message.
 #[derive(Debug, PartialEq)]
 pub(super) struct PublishRequest {
@@ -63,8 +67,29 @@ pub(super) struct PublishRequest {
 }
 
 impl PublishRequest {
-    /// Reads a `publish` frame. The error names the wrong field.
-    pub(super) fn read(frame: &ClientFrame<'_>) -> Result<Self, String> {
+    /// Reads a `publish` frame. The error names the wrong field. An unknown one is refused, because
+    /// the client may count on it to reach fewer subscribers.
+    pub(super) fn read(text: &str) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Frame<'a> {
+            #[serde(rename = "type")]
+            _kind: IgnoredAny,
+            /// The gateway names the sender, whatever the client claims.
+            #[serde(rename = "from")]
+            _sender: Option<IgnoredAny>,
+            #[serde(borrow)]
+            id: Option<&'a RawValue>,
+            #[serde(borrow)]
+            topic: Option<&'a RawValue>,
+            #[serde(borrow)]
+            event: Option<&'a RawValue>,
+            #[serde(borrow)]
+            data: Option<&'a RawValue>,
+            #[serde(borrow)]
+            volatile: Option<&'a RawValue>,
+        }
+
         fn parse<'a, T: Deserialize<'a>>(
             field: Option<&'a RawValue>,
             expected: &str,
@@ -75,6 +100,10 @@ impl PublishRequest {
                 .map_err(|_| expected.to_owned())
         }
 
+        let frame: Frame<'_> = serde_json::from_str(text).map_err(|error| {
+            let why = error.to_string();
+            why.chars().take(ERROR_CHARS_MAX).collect::<String>()
+        })?;
         Ok(Self {
             id: frame.id.map(|id| RawValueEq::from(id.to_owned())),
             topic: parse(frame.topic, "\"topic\" is a text")?

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::http::Method;
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{Args, Subcommand};
 use switchboard_directory::limits::{RETAINED_AGE_S, RETAINED_BYTES};
 use switchboard_wire::http::{MessageRuleBody, MessageRuleDetails, MessageRuleList};
 
@@ -38,7 +38,7 @@ enum RulesVerb {
         #[command(flatten)]
         api: ApiOptions,
     },
-    /// Create a rule, or replace the whole rule with this name
+    /// Create a rule, or change the rule with this name. It keeps what is not given
     Set(Box<SetRuleArgs>),
     /// Remove a rule. Its messages stay until they expire
     Remove {
@@ -51,7 +51,6 @@ enum RulesVerb {
 
 /// Settings of a rule.
 #[derive(Debug, Clone, Args)]
-#[command(group = ArgGroup::new("patterns").args(["topics", "users", "topic", "user"]).multiple(true).required(true))]
 struct SetRuleArgs {
     /// Name of the rule
     name: String,
@@ -67,13 +66,19 @@ struct SetRuleArgs {
     /// One pattern of users, which may contain commas. Repeatable
     #[arg(long, value_name = "PATTERN")]
     user: Vec<String>,
-    /// Maximum number of messages for each user or topic. By default, 1000
+    /// Take all patterns of topics out of the rule
+    #[arg(long, conflicts_with_all = ["topics", "topic"])]
+    no_topics: bool,
+    /// Take all patterns of users out of the rule
+    #[arg(long, conflicts_with_all = ["users", "user"])]
+    no_users: bool,
+    /// Maximum number of messages for each user or topic. In a new rule, 1000
     #[arg(long, value_name = "N")]
     count: Option<u64>,
-    /// Maximum age of a message, such as 10m or 7d. By default, 1d
+    /// Maximum age of a message, such as 10m or 7d. In a new rule, 1d
     #[arg(long, value_name = "TIME", value_parser = age_s)]
     age: Option<u64>,
-    /// Maximum size of the messages for each user or topic. By default, 1MiB
+    /// Maximum size of the messages for each user or topic. In a new rule, 1MiB
     #[arg(long, value_name = "SIZE", value_parser = retained_bytes)]
     bytes: Option<u64>,
     #[command(flatten)]
@@ -171,6 +176,8 @@ async fn set(args: &SetRuleArgs) -> Result<(), CommandError> {
         users,
         topic,
         user,
+        no_topics,
+        no_users,
         count,
         age,
         bytes,
@@ -180,8 +187,8 @@ async fn set(args: &SetRuleArgs) -> Result<(), CommandError> {
     let topics = [topics, topic].concat();
     let users = [users, user].concat();
     let body = MessageRuleBody {
-        topics,
-        users,
+        topics: (no_topics || !topics.is_empty()).then_some(topics),
+        users: (no_users || !users.is_empty()).then_some(users),
         count,
         age_s: age,
         bytes,

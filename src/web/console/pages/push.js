@@ -288,7 +288,8 @@ function callFields() {
     }
 
     const names = devices.value.split(',').flatMap((device) => device.trim() || []);
-    return { route: path`v1/users/${target.value}/call`, body: { ...body, devices: names, wait_ms: ms(wait) } };
+    const narrowed = devices.value.trim() ? { devices: names } : {};
+    return { route: path`v1/users/${target.value}/call`, body: { ...body, ...narrowed, wait_ms: ms(wait) } };
   }
 
   const fields = [

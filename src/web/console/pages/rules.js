@@ -1,5 +1,5 @@
 /** Message rules of the app, and the store of the cluster. */
-import { cached, change, path } from '../api.js';
+import { cached, change, get, path } from '../api.js';
 import { confirm } from '../confirm.js';
 import { findingsOf, followDiagnosis } from '../diagnosis.js';
 import { field, fill, h, name, plain, short } from '../dom.js';
@@ -62,7 +62,7 @@ export function page({ signal }) {
     const button = (verb, ask) =>
       h('button', { type: 'button', onclick: () => after(ask()), 'aria-label': `${verb} ${plain(id)}` }, verb);
     const current = () => all.find((rule) => rule.name === id);
-    return [button('Change', () => edit(current(), all)), ' ', button('Remove', () => remove(id))];
+    return [button('Change', () => edit(current())), ' ', button('Remove', () => remove(id))];
   }
 
   void refresh();
@@ -72,7 +72,7 @@ export function page({ signal }) {
     fill(findings, findingList(found, false));
   });
 
-  const create = () => after(edit(undefined, all));
+  const create = () => after(edit(undefined));
   const add = h('button', { type: 'button', class: 'main', onclick: create }, 'Create a rule …');
   return { title: 'Message rules', content: [findings, store, add, rules.element] };
 }
@@ -86,14 +86,14 @@ function patterns(texts) {
  * Asks for a new rule, or for the changes of one.
  *
  * @param {Rule | undefined} rule
- * @param {Rule[]} existing
  */
-function edit(rule, existing) {
+function edit(rule) {
   const id = h('input', { id: 'name', name: 'name', required: true, autocomplete: 'off' });
   const lines = (/** @type {'users' | 'topics'} */ kind) =>
     h('textarea', { id: kind, name: kind, rows: 2, spellcheck: 'false' }, rule?.[kind].join('\n'));
+  const placeholder = rule ? 'unchanged' : 'default';
   const limits = LIMITS.map(([limit, label]) =>
-    field(label, h('input', { id: limit, name: limit, type: 'number', value: rule?.[limit], placeholder: 'default' })),
+    field(label, h('input', { id: limit, name: limit, type: 'number', value: rule?.[limit], placeholder })),
   );
 
   return confirm({
@@ -107,17 +107,50 @@ function edit(rule, existing) {
       ...limits,
     ],
     run: async (form) => {
-      if (!rule && existing.some((other) => other.name === id.value)) {
-        throw new Error('A rule has this name already. Change that rule, or choose another name.');
+      if (!rule) {
+        await checkFree(id.value);
       }
 
-      const [users, topics] = ['users', 'topics'].map((kind) => String(form.get(kind)).split(/\r?\n/).filter(Boolean));
-      const given = LIMITS.filter(([limit]) => form.get(limit)).map(([limit]) => [limit, Number(form.get(limit))]);
       const target = rule?.name ?? id.value;
-      await change('PUT', path`v1/message-rules/${target}`, { users, topics, ...Object.fromEntries(given) });
+      await change('PUT', path`v1/message-rules/${target}`, changes(form, rule));
       return `The rule ${short(target)} applies.`;
     },
   });
+}
+
+/**
+ * Refuses the name of a rule that exists now, which the table may not show yet.
+ *
+ * @param {string} id
+ */
+async function checkFree(id) {
+  const { rules } = /** @type {{ rules: Rule[] }} */ (await get('v1/message-rules'));
+  if (rules.some((other) => other.name === id)) {
+    throw new Error('A rule has this name already. Change that rule, or choose another name.');
+  }
+}
+
+/**
+ * Fields of the form that differ from `rule`. The others may have changed elsewhere, and stay.
+ *
+ * @param {FormData} form
+ * @param {Rule | undefined} rule
+ */
+function changes(form, rule) {
+  /** @type {Record<string, string[] | number>} */
+  const body = {};
+  for (const kind of /** @type {const} */ (['users', 'topics'])) {
+    const texts = String(form.get(kind)).split(/\r?\n/).filter(Boolean);
+    if (texts.join('\n') !== rule?.[kind].join('\n')) {
+      body[kind] = texts;
+    }
+  }
+  for (const [limit] of LIMITS) {
+    if (form.get(limit) && Number(form.get(limit)) !== rule?.[limit]) {
+      body[limit] = Number(form.get(limit));
+    }
+  }
+  return body;
 }
 
 /** @param {string} id */
