@@ -388,6 +388,13 @@ fn messages_of_discovery_keep_their_form() {
     ];
     answers.extend(admissions.map(DiscoveryAnswer::Leader));
     check("discovery-answer-1.hex", &answers);
+
+    let banned = DiscoveryAnswer::Banned {
+        id: 1,
+        record: record(1),
+        nodes: BTreeSet::from([peer()]),
+    };
+    check("discovery-ban-5.hex", &[banned]);
 }
 
 #[test]

@@ -228,11 +228,7 @@ impl Raft {
             leadership.clone(),
             tasks.clone(),
         );
-        let discovery = Arc::new(Discovery::new(
-            members.clone(),
-            settings.nodes.clone(),
-            settings.autopilot,
-        ));
+        let discovery = Arc::new(Discovery::new(members.clone(), &settings));
         let detector = Arc::new(OldCopyDetector::new(
             members.clone(),
             bootstrap.clone(),

@@ -155,6 +155,8 @@ pub struct Settings {
     /// Peer addresses of all nodes, this one included, in place of `founders` and `join`. The
     /// member founds a cluster with them or joins theirs, and announces a new address.
     pub nodes: BTreeSet<String>,
+    /// Reason to believe that the cluster of `nodes` exists already. They then found no new one.
+    pub founding_ban: Option<String>,
     /// Whether this member, as the leader, promotes and replaces nodes that were started with
     /// `nodes`. The directory of a removed member is then set aside for a node with another id.
     pub autopilot: bool,
@@ -192,6 +194,7 @@ impl Settings {
             founders: BTreeMap::new(),
             join: false,
             nodes: BTreeSet::new(),
+            founding_ban: None,
             autopilot: false,
             advertise: Addresses::default(),
             heartbeat: Duration::from_millis(100),

@@ -113,6 +113,9 @@ pub trait AccessBackend {
     /// missing only after [`View::linearize`].
     fn apps(&self) -> Apps;
 
+    /// Whether the webhooks of these apps are paused, as in a restored cluster.
+    fn has_paused_webhooks(&self) -> bool;
+
     /// Subscription to the changes of [`Self::keys`] and [`Self::apps`]. It reports a change before
     /// the view shows anything later.
     fn access_changes(&self) -> watch::Receiver<()>;
@@ -144,14 +147,14 @@ pub trait DirectoryBackend {
     /// Time of the last connection of each user, in milliseconds since 1970. All of these users are
     /// offline at `revision`.
     ///
-    /// `None` if the time is no longer retained, or if another process would have to be asked
-    /// although `alone` is set.
+    /// A time is `None` if it is no longer retained. With `wait` there is no result unless all
+    /// times are certain by then. Without one, a time that this process lacks is `None`, too.
     fn last_seen<'a>(
         &'a self,
         users: &'a [&'a str],
         revision: Revision,
-        alone: bool,
-    ) -> BoxFuture<'a, Vec<Option<u64>>>;
+        wait: Option<Duration>,
+    ) -> BoxFuture<'a, Option<Vec<Option<u64>>>>;
 
     /// Members of at least these presence channels, as new as [`Self::view`]. `None` if this
     /// process does not hold them, and no node answers.
@@ -341,7 +344,7 @@ pub struct FeedRequest {
 
 impl FeedRequest {
     /// Types of the changes about members, which a feed has only if it names them.
-    const MEMBER_TYPES: [&'static str; 4] = [
+    pub const MEMBER_TYPES: [&'static str; 4] = [
         "member.joined",
         "member.left",
         "topic.occupied",

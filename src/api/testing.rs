@@ -391,6 +391,10 @@ impl AccessBackend for TestBackend {
         overrides.keys_unknown.clone().map_or(Ok(keys), Err)
     }
 
+    fn has_paused_webhooks(&self) -> bool {
+        false
+    }
+
     fn apps(&self) -> Apps {
         self.view.directory.lock().unwrap().apps().clone()
     }
@@ -583,8 +587,8 @@ impl DirectoryBackend for TestBackend {
         &'a self,
         users: &'a [&'a str],
         _: Revision,
-        _: bool,
-    ) -> BoxFuture<'a, Vec<Option<u64>>> {
+        _: Option<Duration>,
+    ) -> BoxFuture<'a, Option<Vec<Option<u64>>>> {
         Box::pin(async move {
             let overrides = self.overrides.lock().unwrap();
             let seen = |user: &&str| {
@@ -594,7 +598,7 @@ impl DirectoryBackend for TestBackend {
                     .find(|(of, _)| of == user)
                     .map(|(_, at)| *at)
             };
-            users.iter().map(seen).collect()
+            Some(users.iter().map(seen).collect())
         })
     }
 

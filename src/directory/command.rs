@@ -14,7 +14,7 @@ use super::members::MemberCommand;
 use super::revocations::Revocation;
 use super::rules::RuleCommand;
 use super::store_log::StoreWrite;
-use super::webhooks::{DeadLetter, Secret, Webhook, WebhookReport};
+use super::webhooks::{DeadLetter, Secret, Webhook, WebhookCommand, WebhookReport};
 
 /// Format of entries and states of the first releases. All later ones read it, too.
 pub const FORMAT_3: u8 = 3;
@@ -55,11 +55,14 @@ pub const FORMAT_13: u8 = 13;
 /// Format with a message store whose writes travel in the log.
 pub const FORMAT_14: u8 = 14;
 
+/// Format with the names of webhooks, and their pause in a restored cluster.
+pub const FORMAT_15: u8 = 15;
+
 /// Entry of the replicated log, with commands of many gateways. They are applied in order, and all
 /// have the index of the entry as their revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Wall clock of the proposer, in ms since 1970. For display only: no rule reads it.
+    /// Wall clock of the proposer, in ms since 1970. No rule of the state reads it.
     pub at_ms: u64,
     /// Commands, with at most one [`Command::OpenSession`], because the index of the entry becomes
     /// the epoch. For the same reason there is at most one new webhook.
@@ -217,6 +220,8 @@ pub enum Command {
     /// Orders the writes of the message store that follow the commands in their log entry. Marks
     /// the state as one of format 14.
     WriteStore(StoreWrite),
+    /// Registers a named webhook, or resumes webhooks. Marks the state as one of format 15.
+    Webhook(WebhookCommand),
 }
 
 /// Owner of a URL that may have credentials.
@@ -229,6 +234,11 @@ pub enum UrlOwner {
 }
 
 impl Entry {
+    /// Whether the entry is there for its time. A tick shares its entry with no change.
+    pub fn is_tick(&self) -> bool {
+        self.commands.first().is_some_and(Command::is_tick)
+    }
+
     /// Log format that the entry needs.
     pub fn format(&self) -> u8 {
         self.commands
@@ -250,9 +260,25 @@ impl Entry {
 }
 
 impl Command {
+    /// Command that changes nothing, and so only puts the time of its entry into the log. It is a
+    /// report for the number 0, which no webhook has.
+    pub fn tick() -> Self {
+        Self::ReportWebhook {
+            id: 0,
+            report: WebhookReport::default(),
+            letters: Vec::new(),
+        }
+    }
+
+    /// Whether this is [`Self::tick`].
+    pub fn is_tick(&self) -> bool {
+        matches!(self, Self::ReportWebhook { id: 0, .. })
+    }
+
     /// Log format that the command needs.
     pub fn format(&self) -> u8 {
         match self {
+            Self::Webhook(_) => FORMAT_15,
             Self::WriteStore(_) => FORMAT_14,
             Self::PutKey(key) if key.lacks_a_kind() => FORMAT_13,
             Self::App(AppCommand::Put(app)) if app.pusher_key().is_none() => FORMAT_13,
@@ -322,6 +348,7 @@ impl Command {
             | Self::Rule(_)
             | Self::Member(_)
             | Self::WriteStore(_)
+            | Self::Webhook(_)
             | Self::App(_) => 1,
         }
     }

@@ -68,8 +68,8 @@ pub use audit::AuditRecord;
 pub use command::{
     Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORMAT_3, FORMAT_4, FORMAT_5,
     FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11, FORMAT_12, FORMAT_13, FORMAT_14,
-    GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, UrlOwner,
-    Whom,
+    FORMAT_15, GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason, Register, Release,
+    UrlOwner, Whom,
 };
 pub use connection_map::ConnectionMap;
 pub use ids::{ConnectionId, Epoch, NotAConnectionId, Revision, Serial};
@@ -95,6 +95,6 @@ pub use store_log::{StoreProgress, StoreWrite};
 pub use streams::{Retention, StoreChoice, Stream, StreamKind, StreamName};
 pub use topic_map::{Topic, TopicMap};
 pub use webhooks::{
-    DeadLetter, Failing, FeedPlace, Registered, Secret, Webhook, WebhookRefused, WebhookReport,
-    trim_letters,
+    DeadLetter, Failing, FeedPlace, Registered, Secret, Webhook, WebhookCommand, WebhookRefused,
+    WebhookReport, trim_letters,
 };

@@ -112,6 +112,8 @@ pub enum Outcome {
     Attachment(Result<(), AttachRefused>),
     /// Of a `WriteStore`: whether its writes count.
     StoreWritten(bool),
+    /// Of a [`super::WebhookCommand::Resume`].
+    WebhooksResumed,
 }
 
 /// Outcomes of a batch that was applied, now or on the arrival of its first copy.

@@ -43,7 +43,7 @@ impl Directory {
     }
 
     /// Turns a saved state into that of a new cluster at revision `base`: all sessions have ended,
-    /// their memory is freed, and the embedded store is empty.
+    /// their memory is freed, the embedded store is empty, and webhooks are paused.
     ///
     /// # Errors
     /// If the revision would exceed [`REVISION_MAX`].
@@ -69,6 +69,7 @@ impl Directory {
             self.reclaim(epoch, u32::MAX, &mut Vec::new());
         }
 
+        self.pause_webhooks();
         self.unassign_store();
         self.store_progress = StoreProgress::default();
 
@@ -199,6 +200,7 @@ mod tests {
         assert_eq!(after.ended_sessions().count(), 0);
         // The webhook keeps its position, and so learns that the following changes are gone.
         assert!(after.webhooks().eq(before.webhooks()) && before.webhooks().count() == 1);
+        assert!(after.is_webhook_paused(5) && !before.is_webhook_paused(5));
         assert_eq!(after.revision(), before.revision() + RESTORE_DISTANCE);
         assert_eq!(
             before.clone().begin_anew().unwrap().digest(),

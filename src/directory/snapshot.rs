@@ -16,7 +16,8 @@
 //! 9. the store of messages, rules by app, and the mark of a state without apps
 //! 10. member rules, the reports of sessions, present members by topic, absent ones by user
 //! 11. the progress of the embedded store
-//! 12. an end with the number of records
+//! 12. the names of webhooks by number, and their pause
+//! 13. an end with the number of records
 //!
 //! No record spans two blocks. The CRC-32 of a block covers the whole stream up to the end of the
 //! block, which also reveals missing, repeated and displaced blocks. The index of users and the
@@ -38,7 +39,7 @@ use super::audit::AuditRecord;
 use super::bans::BanEntry;
 use super::command::{
     FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_8, FORMAT_9, FORMAT_11, FORMAT_12, FORMAT_14,
-    Reason,
+    FORMAT_15, Reason,
 };
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::keys::{ApiKey, KeyHash};
@@ -59,7 +60,7 @@ pub(super) const MAGIC: &[u8; 8] = b"SWBDSNAP";
 
 /// Newest format. A state that does not need this format is written in an older one, which earlier
 /// releases read.
-pub(super) const FORMAT: u32 = FORMAT_14 as u32;
+pub(super) const FORMAT: u32 = FORMAT_15 as u32;
 
 /// Oldest readable format.
 const FORMAT_OLDEST: u32 = FORMAT_3 as u32;
@@ -204,6 +205,14 @@ enum Record<'a> {
     Member(#[serde(borrow)] MemberRecord<'a>),
     // Since format 14.
     StoreProgress(StoreProgress),
+    // Since format 15.
+    WebhookName {
+        id: Revision,
+        name: Arc<str>,
+    },
+    WebhooksPaused {
+        at: Revision,
+    },
 }
 
 impl Record<'_> {
@@ -234,6 +243,8 @@ impl Record<'_> {
             Self::BeforeApps => 21,
             Self::Member(record) => 22 + record.stage(),
             Self::StoreProgress(_) => 28,
+            Self::WebhookName { .. } => 29,
+            Self::WebhooksPaused { .. } => 30,
             Self::End { .. } => u8::MAX,
         }
     }
@@ -249,6 +260,7 @@ impl Record<'_> {
             Self::Attachment(_) => FORMAT_11,
             Self::Member(_) => FORMAT_12,
             Self::StoreProgress(_) => FORMAT_14,
+            Self::WebhookName { .. } | Self::WebhooksPaused { .. } => FORMAT_15,
             _ => FORMAT_3,
         }
     }
@@ -316,7 +328,23 @@ impl Directory {
         if self.store_progress.revision > 0 {
             blocks.put(&Record::StoreProgress(self.store_progress))?;
         }
+        self.write_webhook_marks(&mut blocks)?;
         blocks.end()
+    }
+
+    /// Writes the names of webhooks, and their pause.
+    fn write_webhook_marks(&self, blocks: &mut BlockWriter<'_>) -> io::Result<()> {
+        for (id, name) in &self.webhook_names {
+            blocks.put(&Record::WebhookName {
+                id: *id,
+                name: Arc::clone(name),
+            })?;
+        }
+        if self.has_paused_webhooks() {
+            let at = self.webhooks_paused_at;
+            blocks.put(&Record::WebhooksPaused { at })?;
+        }
+        Ok(())
     }
 
     /// Writes the live sessions, then the ended ones.
@@ -567,10 +595,6 @@ impl SnapshotLoader {
                 check_ascending(state.revocations.last(), &user)?;
                 state.revocations.insert(user, revoked);
             }
-            Record::Patience {
-                webhook,
-                offline_after_ms,
-            } => self.load_offline_delay(webhook, offline_after_ms)?,
             Record::FirstKeys(hashes) if state.first_keys.is_empty() => state.first_keys = hashes,
             Record::FirstKeys(_) => return Err("the first keys come twice"),
             Record::Key(key) => self.load_key(key)?,
@@ -579,7 +603,10 @@ impl SnapshotLoader {
                 check_ascending(state.drains.get_max().map(|(last, _)| last), &gateway)?;
                 state.drains.insert(gateway, mark);
             }
-            Record::Webhook { id, registered } => self.load_webhook(id, registered)?,
+            of_webhooks @ (Record::Webhook { .. }
+            | Record::Patience { .. }
+            | Record::WebhookName { .. }
+            | Record::WebhooksPaused { .. }) => self.load_webhooks(of_webhooks)?,
             Record::Ended {
                 epoch,
                 session,
@@ -634,26 +661,29 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    fn load_webhook(
-        &mut self,
-        id: Revision,
-        registered: Arc<Registered>,
-    ) -> Result<(), &'static str> {
-        check_ascending(self.state.webhooks.get_max().map(|(last, _)| last), &id)?;
-        self.state.webhooks.insert(id, registered);
-        Ok(())
-    }
-
-    fn load_offline_delay(
-        &mut self,
-        webhook: Revision,
-        offline_after_ms: u32,
-    ) -> Result<(), &'static str> {
-        check_ascending(
-            self.state.offline_delays.get_max().map(|(last, _)| last),
-            &webhook,
-        )?;
-        self.state.offline_delays.insert(webhook, offline_after_ms);
+    fn load_webhooks(&mut self, record: Record<'_>) -> Result<(), &'static str> {
+        let state = &mut self.state;
+        match record {
+            Record::Webhook { id, registered } => {
+                check_ascending(state.webhooks.get_max().map(|(last, _)| last), &id)?;
+                state.webhooks.insert(id, registered);
+            }
+            Record::Patience {
+                webhook: id,
+                offline_after_ms,
+            } => {
+                check_ascending(state.offline_delays.get_max().map(|(last, _)| last), &id)?;
+                state.offline_delays.insert(id, offline_after_ms);
+            }
+            Record::WebhookName { id, name } => {
+                check_ascending(state.webhook_names.get_max().map(|(last, _)| last), &id)?;
+                state.webhook_names.insert(id, name);
+            }
+            Record::WebhooksPaused { at: at @ 1.. } if !state.has_paused_webhooks() => {
+                state.webhooks_paused_at = at;
+            }
+            _ => return Err("a record comes twice"),
+        }
         Ok(())
     }
 

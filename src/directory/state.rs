@@ -64,6 +64,10 @@ pub struct Directory {
     pub(super) webhooks: OrdMap<Revision, Arc<Registered>>,
     /// Delays of `user.offline` in ms, by number of the webhook.
     pub(super) offline_delays: OrdMap<Revision, u32>,
+    /// Names of the webhooks that have one, by their number.
+    pub(super) webhook_names: OrdMap<Revision, Arc<str>>,
+    /// First revision of a restored cluster whose webhooks are paused, or 0.
+    pub(super) webhooks_paused_at: Revision,
     pub(super) keys: ApiKeys,
     /// Latest first keys, in order, also if they were removed since.
     pub(super) first_keys: Arc<[KeyHash]>,
@@ -191,6 +195,7 @@ impl Directory {
                 Command::WriteStore(write) => {
                     Outcome::StoreWritten(self.write_store(*write, self.revision))
                 }
+                Command::Webhook(command) => self.change_webhooks(command),
                 Command::Rule(command) => Outcome::Rule(self.change_rules(command)),
                 Command::Member(command) => Outcome::Rule(self.change_members(command)),
                 Command::Attachment(command) => {
@@ -206,7 +211,7 @@ impl Directory {
         applied
     }
 
-    fn raise_format(&mut self, format: u8) {
+    pub(super) fn raise_format(&mut self, format: u8) {
         self.is_before_apps |= self.newest_format < FORMAT_6 && format >= FORMAT_9;
         self.newest_format = self.newest_format.max(format);
     }

@@ -10,12 +10,14 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::command::FORMAT_15;
 use super::ids::Revision;
 use super::limits::{
     DEAD_LETTER_BYTES_MAX, DEAD_LETTERS_MAX, OFFLINE_AFTER_MS_MAX, TEXT_BYTES_MAX,
     WEBHOOK_BEHIND_MAX, WEBHOOK_SECRET_BYTES_MAX, WEBHOOK_TYPES_MAX, WEBHOOKS_MAX, is_name,
     is_user,
 };
+use super::outcome::Outcome;
 use super::scope;
 use super::state::Directory;
 
@@ -207,7 +209,89 @@ pub enum WebhookRefused {
     Invalid,
 }
 
+/// Change of webhooks that needs format 15.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WebhookCommand {
+    /// Registers a webhook with a name that no other one of its app has.
+    PutNamed {
+        /// Webhook to register.
+        webhook: Webhook,
+        /// Time that a user has to stay offline, in ms.
+        offline_after_ms: u32,
+        /// Name of the webhook.
+        name: Arc<str>,
+    },
+    /// Ends the pause of the webhooks of a restored cluster.
+    Resume,
+}
+
 impl Directory {
+    pub(super) fn change_webhooks(&mut self, command: &WebhookCommand) -> Outcome {
+        match command {
+            WebhookCommand::PutNamed {
+                webhook,
+                offline_after_ms,
+                name,
+            } => Outcome::WebhookPut(self.put_named_webhook(webhook, *offline_after_ms, name)),
+            WebhookCommand::Resume => {
+                self.webhooks_paused_at = 0;
+                Outcome::WebhooksResumed
+            }
+        }
+    }
+
+    fn put_named_webhook(
+        &mut self,
+        webhook: &Webhook,
+        offline_after_ms: u32,
+        name: &Arc<str>,
+    ) -> Result<Revision, WebhookRefused> {
+        let owner = self.webhook_named(webhook.app(), name);
+        let is_taken = owner.is_some_and(|id| self.webhooks[&id].webhook.key != webhook.key);
+        if is_taken || !is_name(name) {
+            return Err(WebhookRefused::Invalid);
+        }
+
+        let known = self.webhooks.len();
+        let id = self.put_delayed_webhook(webhook, offline_after_ms)?;
+        if self.webhooks.len() > known {
+            self.webhook_names.insert(id, Arc::clone(name));
+        }
+        Ok(id)
+    }
+
+    /// Name of a webhook, if it has one.
+    pub fn webhook_name(&self, id: Revision) -> Option<&Arc<str>> {
+        self.webhook_names.get(&id)
+    }
+
+    /// Number of the webhook of an app with this name.
+    pub fn webhook_named(&self, app: Option<&str>, name: &str) -> Option<Revision> {
+        let is_meant = |(id, known): &(&Revision, &Arc<str>)| {
+            ***known == *name && self.webhook(**id).is_some_and(|it| it.webhook.app() == app)
+        };
+        self.webhook_names.iter().find(is_meant).map(|(id, _)| *id)
+    }
+
+    /// Pauses all webhooks that a new cluster has inherited. It may be a copy for a test, whose
+    /// events must not reach the receivers of the original.
+    pub(super) fn pause_webhooks(&mut self) {
+        if !self.webhooks.is_empty() || self.apps.iter().any(|app| !app.webhooks.is_empty()) {
+            self.raise_format(FORMAT_15);
+            self.webhooks_paused_at = self.revision;
+        }
+    }
+
+    /// Whether the webhooks from before a restore, and all webhooks of apps, are paused.
+    pub fn has_paused_webhooks(&self) -> bool {
+        self.webhooks_paused_at > 0
+    }
+
+    /// Whether the webhook with this number is paused.
+    pub fn is_webhook_paused(&self, id: Revision) -> bool {
+        id <= self.webhooks_paused_at
+    }
+
     /// Registers a webhook for the changes after this revision, and returns its number.
     pub(super) fn put_webhook(&mut self, webhook: &Webhook) -> Result<Revision, WebhookRefused> {
         let has_app = webhook.app().is_none_or(|id| self.apps.get(id).is_some());
@@ -279,6 +363,7 @@ impl Directory {
     /// Removes a webhook, and returns whether it existed.
     pub(super) fn remove_webhook(&mut self, id: Revision) -> bool {
         self.offline_delays.remove(&id);
+        self.webhook_names.remove(&id);
         self.webhooks.remove(&id).is_some()
     }
 
@@ -325,6 +410,16 @@ impl Directory {
                 || !webhook.is_within_limits(is_stored_user)
                 || !is_within_limits(report, letters)
         };
+
+        for (id, name) in &self.webhook_names {
+            let owner = self.webhook(*id).map(|known| known.webhook.app());
+            if !is_name(name) || owner.and_then(|app| self.webhook_named(app, name)) != Some(*id) {
+                return Err(format!("the name of webhook {id} is invalid or taken"));
+            }
+        }
+        if self.webhooks_paused_at > self.revision {
+            return Err(String::from("webhooks are paused in the future"));
+        }
 
         match self.webhooks.iter().find(is_wrong) {
             Some((id, known)) => Err(format!("webhook {id} is invalid: {known:?}")),

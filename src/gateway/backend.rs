@@ -9,6 +9,7 @@ use switchboard_api::{
     AccessBackend, Backend, BackendRole, DeliveryBackend, DirectoryBackend, Feed, FeedError,
     FeedRequest, ForwardedResponse, GatewayRole, History, OfflineUsers, OpenBatches,
 };
+use switchboard_deadline::Deadline;
 use switchboard_directory::{
     ApiKey, Apps, Epoch, KeyHash, MemberRules, Members, Revision, Session,
 };
@@ -36,9 +37,6 @@ use crate::peers::context::PeerContext;
 use crate::peers::queries;
 use crate::replica::Replica;
 use crate::settings::Settings;
-
-/// Longest wait for the last-seen times of users. The answer is correct without them.
-const LAST_SEEN_WITHIN: Duration = Duration::from_millis(500);
 
 /// Longest wait for the status of the directory nodes.
 const CLUSTER_WITHIN: Duration = Duration::from_secs(3);
@@ -104,6 +102,10 @@ impl AccessBackend for GatewayBackend {
 
     fn keys(&self) -> Result<Vec<Arc<ApiKey>>, String> {
         self.directory.keys().keys()
+    }
+
+    fn has_paused_webhooks(&self) -> bool {
+        self.directory.apps().has_paused_webhooks()
     }
 
     fn apps(&self) -> Apps {
@@ -184,12 +186,12 @@ impl DirectoryBackend for GatewayBackend {
         &'a self,
         users: &'a [&'a str],
         revision: Revision,
-        alone: bool,
-    ) -> BoxFuture<'a, Vec<Option<u64>>> {
+        wait: Option<Duration>,
+    ) -> BoxFuture<'a, Option<Vec<Option<u64>>>> {
         Box::pin(async move {
-            if alone {
-                return vec![None; users.len()];
-            }
+            let Some(deadline) = wait.map(Deadline::after) else {
+                return Some(vec![None; users.len()]);
+            };
 
             let mut seen = Vec::with_capacity(users.len());
             for chunk in users.chunks(USERS_PER_REQUEST) {
@@ -197,14 +199,12 @@ impl DirectoryBackend for GatewayBackend {
                     users: chunk.iter().map(|user| Arc::from(*user)).collect(),
                     revision,
                 };
-                match self.directory.ask(request, LAST_SEEN_WITHIN).await {
+                match self.directory.ask(request, deadline.left()).await {
                     Ok(Answer::LastSeen(times)) if times.len() == chunk.len() => seen.extend(times),
-                    _ => break,
+                    _ => return None,
                 }
             }
-
-            seen.resize(users.len(), None);
-            seen
+            Some(seen)
         })
     }
 

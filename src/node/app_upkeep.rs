@@ -2,6 +2,9 @@
 //!
 //! Nodes have different files during a rolling restart. Each fixed app carries the time at which
 //! its file was read, and a leader that read its own file earlier changes nothing.
+//!
+//! A file removes no app, because it may be an old one. An app that it lacks is disabled, and
+//! belongs to the API from then on.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +43,9 @@ const REPORT_EVERY: Duration = Duration::from_secs(60);
 enum UpkeepError {
     #[error("another node has read another file later; restart this node with that file")]
     Superseded,
-    #[error("the key of the app {app} belongs to the app {owner}; give one of them a new key")]
+    #[error(
+        "the key of the app {app} belongs to the app {owner}; give one of them a new key, or remove {owner}"
+    )]
     KeyConflict { app: Arc<str>, owner: Arc<str> },
     #[error(transparent)]
     Refused(#[from] AppRefused),
@@ -108,26 +113,31 @@ fn fixed_commands(wanted: &Apps, current: &Apps) -> Vec<AppCommand> {
         })
     };
     let mut changed: Vec<_> = wanted.iter().filter(|app| !is_stored(app)).collect();
-    let removed: Vec<_> = current
+    let omitted: Vec<_> = current
         .iter()
         .filter(|app| app.is_fixed && wanted.get(&app.id).is_none())
         .collect();
 
     if changed.is_empty()
-        && !removed.is_empty()
+        && !omitted.is_empty()
         && let Some(remaining) = wanted.iter().next()
     {
         // A remaining app carries the time of the file.
         changed.push(remaining);
     }
 
-    // Removals come first, because they free keys.
-    let removals = removed
-        .into_iter()
-        .map(|app| AppCommand::Remove(Arc::clone(&app.id)));
-    removals
+    let disabled = omitted.into_iter().map(|app| put(&disabled(app), current));
+    disabled
         .chain(changed.into_iter().map(|app| put(app, current)))
         .collect()
+}
+
+/// Former fixed app, with all that it had.
+fn disabled(app: &App) -> App {
+    let mut app = app.clone();
+    app.is_fixed = false;
+    app.settings.enabled = false;
+    app
 }
 
 /// Upkeep of apps while this node leads.
@@ -256,23 +266,23 @@ impl AppUpkeep {
             other => other.clone(),
         };
 
+        let former = self.state.read().apps().clone();
+        let was_fixed =
+            |app: &App| !app.is_fixed && former.get(&app.id).is_some_and(|known| known.is_fixed);
+
         let (revision, outcome) = self.proposals.propose(Command::App(sealed)).await?;
         if let Outcome::App(Err(refused)) = outcome {
             return Err(refused.into());
         }
 
-        match command {
-            AppCommand::Put(app) => {
-                tracing::info!(app = %app.id, revision, "an app is stored")
-            }
-            AppCommand::Remove(app) => {
-                tracing::info!(
-                    %app,
-                    revision,
-                    "a fixed app is removed: --apps-file does not have it"
+        if let AppCommand::Put(app) = command {
+            tracing::info!(app = %app.id, revision, "an app is stored");
+            if was_fixed(app) {
+                tracing::warn!(
+                    app = %app.id,
+                    "a fixed app is disabled, because --apps-file does not have it; list it again, or end it with `switchboard apps remove`"
                 );
             }
-            _ => {}
         }
         Ok(())
     }

@@ -107,7 +107,9 @@ impl Components {
     ) -> Result<(Self, QueueReceivers), StartError> {
         let started = Instant::now();
         let process = telemetry::process_name("directory", &settings.id.to_string());
-        let hub = Arc::new(WatchHub::new(settings.retention()));
+        let retention = settings.retention.or_recorded(&settings.data_dir);
+        settings.retention = retention.map_err(StartError::Retention)?;
+        let hub = Arc::new(WatchHub::new(settings.retained_changes()));
         let files = Arc::new(SegmentFiles::new(&settings.data_dir, Arc::clone(&hub)));
         let urls = UrlCipher(settings.secrets.clone());
         let state = ReplicatedDirectory::new(Arc::clone(&hub), &process, urls);
@@ -140,6 +142,8 @@ impl Components {
         // Raft spawns its tasks on the runtime that starts it.
         let start = Raft::start(raft_settings, machine, Arc::new(connector));
         let raft = threads.spawn(start).await.map_err(io::Error::other)??;
+        let recorded = settings.retention.record(&settings.data_dir);
+        recorded.map_err(StartError::Retention)?;
 
         let identity = Identity {
             cluster: settings.cluster.clone(),
@@ -304,7 +308,7 @@ impl Components {
         tasks.spawn(expiry.reclaim());
         tasks.spawn(self.upkeep().run());
         tasks.spawn(self.release_callbacks().run());
-        tasks.spawn(webhooks.run());
+        tasks.spawn(webhooks.run(raft()));
         tasks.spawn(sealing);
         tasks.spawn(backups);
         tasks.spawn(self.app_upkeep().run());
@@ -364,8 +368,10 @@ impl Components {
         let raft = self.raft.clone();
         let view = Arc::clone(&self.readiness.view);
         let schedule = self.settings.backups.clone();
-        let task = schedule
-            .map(|schedule| BackupTask::new(schedule, raft, view, backups.clone(), &self.process));
+        let keep = self.settings.retention.backup_keep();
+        let task = schedule.map(|schedule| {
+            BackupTask::new(schedule, keep, raft, view, backups.clone(), &self.process)
+        });
 
         async move {
             if let Some(task) = task {
@@ -410,7 +416,7 @@ impl Components {
             leases: self.leases.clone(),
             proposals: self.proposals.clone(),
             first_key: self.settings.first_key.clone(),
-            audit_keep: self.settings.audit_keep,
+            audit_keep: self.settings.retention.audit_keep(),
             memberships_max: self.settings.memberships_max,
         }
     }
@@ -466,6 +472,7 @@ impl Components {
 
     fn app_webhooks(&self, backend: Arc<NodeBackend>) -> AppWebhooks {
         AppWebhooks {
+            raft: self.raft.clone(),
             state: Arc::clone(&self.state),
             proposals: self.proposals.clone(),
             leases: self.leases.clone(),
@@ -481,6 +488,7 @@ impl Components {
         Requests {
             has_redis: self.settings.message_store.is_external(),
             refusal_lock: Arc::default(),
+            webhook_lock: Arc::default(),
             memberships_max: self.settings.memberships_max,
             raft: self.raft.clone(),
             proposals: self.proposals.clone(),
@@ -511,7 +519,7 @@ impl Components {
             raft: self.raft.clone(),
             hub: Arc::clone(&self.hub),
             files: Arc::clone(&self.files),
-            age_max: self.settings.retain_age,
+            age_max: self.settings.retention.retain_age(),
         }
     }
 

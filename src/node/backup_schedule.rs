@@ -46,27 +46,25 @@ const FIRST_RETRY: Duration = Duration::from_secs(15);
 /// Longest addition to a wait. The node that wakes first makes the backup of a shared directory.
 const JITTER_MAX: Duration = Duration::from_secs(30);
 
-/// Place, interval and retention of scheduled backups.
+/// Place and interval of scheduled backups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupSchedule {
     /// Directory of the backups.
     pub dir: PathBuf,
     /// Time between two backups.
     pub every: Duration,
-    /// Number of backups of this cluster that stay in the directory, at least 1.
-    pub keep: usize,
 }
 
 impl BackupSchedule {
     /// Default time between two backups.
     pub const EVERY: Duration = Duration::from_secs(3600);
-    /// Default number of backups.
-    pub const KEEP: usize = 24;
 }
 
 /// Task that makes the scheduled backups of a node.
 pub(crate) struct BackupTask {
     schedule: BackupSchedule,
+    /// Number of backups of this cluster that stay in the directory, at least 1.
+    keep: usize,
     raft: Raft,
     view: Arc<NodeView>,
     backups: Backups,
@@ -105,6 +103,7 @@ struct NextBackup {
 impl BackupTask {
     pub(crate) fn new(
         schedule: BackupSchedule,
+        keep: usize,
         raft: Raft,
         view: Arc<NodeView>,
         backups: Backups,
@@ -121,6 +120,7 @@ impl BackupTask {
 
         Self {
             schedule,
+            keep,
             raft,
             view,
             backups,
@@ -277,7 +277,7 @@ impl BackupTask {
 
         let raft = self.raft.clone();
         let runtime = Handle::current();
-        let keep = self.schedule.keep;
+        let keep = self.keep;
         in_folder(folder, move |folder| {
             let (partial, file) = folder.begin()?;
             copy::write(backup, file, &raft, &runtime)?;

@@ -14,7 +14,7 @@
 //!
 //! `assemble` builds the components and starts their tasks. `upkeep` ends bans, `readiness` tells
 //! whether the node should get traffic, and `offline` works on the files of stopped nodes.
-//! `watchdog` notices parts that stand still.
+//! `watchdog` notices parts that stand still. `retention` has the limits beyond which data goes.
 //! `destinations` says where webhooks may lead, and `webhook_secrets` encrypts their secrets.
 //! `store_choice` has the duties of the leader for the message store.
 //!
@@ -52,6 +52,7 @@ pub mod offline;
 pub mod probe;
 mod readiness;
 mod requests;
+mod retention;
 mod settings;
 mod store_choice;
 #[cfg(any(test, feature = "testing"))]
@@ -86,6 +87,7 @@ pub use app_upkeep::ConfiguredApps;
 pub use backup_schedule::BackupSchedule;
 pub use raft::{LogEngine, stored_id};
 pub use readiness::Readiness;
+pub use retention::RetentionSettings;
 pub use settings::{Settings, StartError};
 pub use switchboard_api::{ApiLimits, Origin};
 pub use webhooks::WEBHOOK_DEAD_AFTER;

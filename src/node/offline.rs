@@ -276,6 +276,8 @@ pub struct NewCluster {
     pub connections_ended: u64,
     /// Stored messages of the old cluster.
     pub messages: MessageCarryover,
+    /// Whether the cluster has webhooks, which wait for `webhooks resume`.
+    pub webhooks_paused: bool,
     /// Data directory of the new cluster.
     pub data_dir: PathBuf,
 }
@@ -394,6 +396,7 @@ fn write_new_cluster(
     new.check_invariants().map_err(FilesError::Unsound)?;
 
     let revision = new.revision();
+    let webhooks_paused = new.has_paused_webhooks();
     let id = random::number().max(1);
     let unwritten = |source| FilesError::Write {
         dir: data_dir.to_owned(),
@@ -427,6 +430,7 @@ fn write_new_cluster(
         sessions_ended: old.stats().sessions,
         connections_ended: old.stats().connections,
         messages,
+        webhooks_paused,
         data_dir: data_dir.to_owned(),
     })
 }

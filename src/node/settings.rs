@@ -23,13 +23,11 @@ use crate::app_upkeep::ConfiguredApps;
 use crate::backup_schedule::BackupSchedule;
 use crate::changes::files;
 use crate::changes::hub::Retention;
+use crate::retention::RetentionSettings;
 use crate::webhooks;
 
 /// Retained changes, unless `--retain-events` is less.
 const RETAINED_MAX: Limit = Limit::new("retained_changes", usize::MAX);
-
-/// Default time for which audit records are retained.
-const AUDIT_KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Settings of a directory node. `config/` checks them, and `raft/` checks those of the log.
 #[derive(Debug, Clone)]
@@ -54,6 +52,8 @@ pub struct Settings {
     pub join: bool,
     /// Peer addresses of all nodes, in place of `peers` and `join`. `advertise_peer` is among them.
     pub nodes: Vec<String>,
+    /// Reason to believe that the cluster exists already. The `nodes` then found no new one.
+    pub founding_ban: Option<String>,
     /// Whether this node, as the leader, promotes and replaces nodes that have such a list.
     pub autopilot: bool,
     /// Interval of the leader's heartbeats.
@@ -66,12 +66,8 @@ pub struct Settings {
     /// Bytes to keep free on the disk of the data directory: room for all proposals that can be in
     /// flight at once.
     pub disk_reserve: u64,
-    /// Maximum changes retained for watches and histories.
-    pub retain_events: usize,
-    /// Maximum memory of these changes, in estimated bytes. The first limit reached applies.
-    pub retain_bytes: u64,
-    /// Maximum age of these changes.
-    pub retain_age: Duration,
+    /// Limits of retained changes, audit records and backups.
+    pub retention: RetentionSettings,
     /// Maximum proposals that wait for a log entry while this node leads. Further ones are refused
     /// at once, as overload, before they cost anything.
     pub proposals_max: usize,
@@ -88,8 +84,6 @@ pub struct Settings {
     pub apps: ConfiguredApps,
     /// Rule that this node stores while it leads, unless the app of the rule has had one.
     pub preset_rule: Option<Arc<MessageRule>>,
-    /// Time for which audit records are retained.
-    pub audit_keep: Duration,
     /// Scheduled backups, if any.
     pub backups: Option<BackupSchedule>,
     /// Engine of the message store. It decides only with the first rule of a cluster.
@@ -110,6 +104,9 @@ pub enum StartError {
     /// An address can't be used.
     #[error("{0}")]
     Listen(#[from] io::Error),
+    /// The record of the limits of retention can't be read or written.
+    #[error("--data-dir: {0}")]
+    Retention(io::Error),
     /// The log can't be opened, or does not belong to this node.
     #[error("{0}")]
     Raft(#[from] raft::StartError),
@@ -131,14 +128,13 @@ impl Default for Settings {
             peers: BTreeMap::new(),
             join: log.join,
             nodes: Vec::new(),
+            founding_ban: None,
             autopilot: log.autopilot,
             heartbeat: log.heartbeat,
             election: log.election,
             snapshot_every: log.limits.snapshot_every_entries,
             disk_reserve: log.limits.disk_reserve_bytes,
-            retain_events: 1_000_000,
-            retain_bytes: 256 << 20,
-            retain_age: Duration::from_secs(30 * 24 * 3600),
+            retention: RetentionSettings::default(),
             proposals_max: 8192,
             memberships_max: MEMBERSHIPS_MAX_DEFAULT,
             api: ApiLimits::default(),
@@ -146,7 +142,6 @@ impl Default for Settings {
             first_key: None,
             apps: ConfiguredApps::None,
             preset_rule: None,
-            audit_keep: AUDIT_KEEP,
             backups: None,
             message_store: StoreEngine::default(),
             message_store_max_size: SIZE_MAX_DEFAULT,
@@ -175,10 +170,10 @@ impl Settings {
         files_max - (files_max / 8).max(OWN_FILES_MIN).min(files_max / 2)
     }
 
-    pub(super) fn retention(&self) -> Retention {
+    pub(super) fn retained_changes(&self) -> Retention {
         Retention {
-            events: self.retain_events.min(RETAINED_MAX.get()),
-            bytes: usize::try_from(self.retain_bytes).unwrap_or(usize::MAX),
+            events: self.retention.retain_events().min(RETAINED_MAX.get()),
+            bytes: usize::try_from(self.retention.retain_bytes()).unwrap_or(usize::MAX),
         }
     }
 
@@ -215,6 +210,7 @@ impl Settings {
             founders,
             join: self.join,
             nodes: self.nodes.iter().cloned().collect(),
+            founding_ban: self.founding_ban.clone(),
             autopilot: self.autopilot,
             application_dirs: &[switchboard_store::embedded::FOLDER, files::FOLDER],
             advertise,

@@ -72,6 +72,9 @@ impl LoneNode {
 
     pub fn apply(&mut self, revision: Revision, entry: &Entry) -> Applied {
         let applied = self.directory.apply(revision, entry);
+        if entry.is_tick() {
+            self.hub.retain_tick(revision, entry.at_ms);
+        }
         self.hub.publish(
             revision,
             entry.at_ms,

@@ -18,6 +18,7 @@ pub struct AppReplica {
     /// Latest complete set of apps, which readers get.
     published: watch::Sender<Apps>,
     has_published: AtomicBool,
+    has_paused_webhooks: AtomicBool,
     /// Revision at which each app began, if this process has seen that.
     starts: ReadMostly<BTreeMap<Arc<str>, Revision>>,
 }
@@ -71,6 +72,15 @@ impl AppReplica {
             .read()
             .get(id)
             .is_some_and(|start| *start > revision)
+    }
+
+    pub(crate) fn pause_webhooks(&self, is_paused: bool) {
+        self.has_paused_webhooks.store(is_paused, Ordering::Relaxed);
+    }
+
+    /// Whether the webhooks of all apps are paused, as in a restored cluster.
+    pub fn has_paused_webhooks(&self) -> bool {
+        self.has_paused_webhooks.load(Ordering::Relaxed)
     }
 
     /// Current apps. They are at least as new as the changes that the watch has delivered.

@@ -37,6 +37,8 @@ pub struct WatchStream {
     directory: Directory,
     /// Whether the list of all revocations has begun and not ended.
     lists_revocations: bool,
+    /// Whether this watch has reported a pause of webhooks that still lasts.
+    has_paused_webhooks: bool,
     _writer: JoinSet<()>,
 }
 
@@ -114,6 +116,7 @@ impl WatchStream {
             cluster: dialed.cluster,
             directory,
             lists_revocations: false,
+            has_paused_webhooks: false,
             _writer: tasks,
         })
     }
@@ -183,7 +186,15 @@ impl WatchStream {
                 self.directory.keys().learn(changes);
                 self.directory.access_changes().send_replace(());
             }
+            WatchMessage::WebhooksPaused(is_paused) => {
+                self.has_paused_webhooks = is_paused;
+                self.directory.apps().pause_webhooks(is_paused);
+            }
             WatchMessage::Apps(changes) => {
+                // The pause that a former watch has reported may be over.
+                self.directory
+                    .apps()
+                    .pause_webhooks(self.has_paused_webhooks);
                 self.directory.apps().apply(changes);
                 self.directory.access_changes().send_replace(());
             }

@@ -4,6 +4,7 @@ pub mod cli;
 pub mod command_line;
 pub mod config;
 mod file_owner;
+mod founding;
 #[cfg(any(feature = "fuzzing", all(test, feature = "testing")))]
 #[doc(hidden)]
 pub mod fuzz;

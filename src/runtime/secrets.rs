@@ -72,6 +72,11 @@ impl ClusterSecrets {
         Ok(Self { files, lines })
     }
 
+    /// Paths of the files, of which the first has the secret in use.
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.files.iter().map(SecretFile::path)
+    }
+
     /// Reads the files again. Returns whether the secrets have changed. After an error the former
     /// secrets stay.
     ///

@@ -68,7 +68,8 @@ pub enum DirectoryRequest {
         /// Name of the gateway.
         gateway: Arc<str>,
     },
-    /// Registers a webhook.
+    /// Registers a webhook. Answered with `WebhookPut`, or with `Changed` and a conflict if it
+    /// repeats another one.
     PutWebhook(Webhook),
     /// Removes the webhook with this number.
     RemoveWebhook(Revision),
@@ -98,7 +99,7 @@ pub enum DirectoryRequest {
         revocation: Revocation,
     },
     /// Registers a webhook that gets `user.offline` only for users who stay offline for a while.
-    /// Answered with `WebhookPut`.
+    /// Answered like `PutWebhook`.
     PutDelayedWebhook {
         /// Webhook to register.
         webhook: Webhook,
@@ -159,6 +160,17 @@ pub enum DirectoryRequest {
         /// App of the rules; `None` for the default app.
         app: Option<Arc<str>>,
     },
+    /// Registers a webhook with a name. Answered like `PutWebhook`.
+    PutNamedWebhook {
+        /// Webhook to register.
+        webhook: Webhook,
+        /// Time that a user has to stay offline, in ms.
+        offline_after_ms: u32,
+        /// Name of the webhook.
+        name: Arc<str>,
+    },
+    /// Ends the pause of the webhooks of a restored cluster. Answered with `Changed`.
+    ResumeWebhooks,
 }
 
 /// Requested change of a message rule or of the store.

@@ -297,7 +297,11 @@ async fn a_leader_with_an_earlier_file_or_none_leaves_fixed_apps_alone() {
     );
     restart(&mut cluster, 1, &[&new]).await;
     cluster.transfer_leader(1).await;
-    wait_for_apps(&cluster, &["a", "own"]).await;
+    let has_disabled_b = async || {
+        let apps = wait_for_apps(&cluster, &["a", "b", "own"]).await;
+        (apps[1]["enabled"] == false).then_some(())
+    };
+    eventually("the new file applies", has_disabled_b).await;
     eventually("the leader with the earlier file warns", async || {
         if cluster.leader().await != 2 {
             cluster.transfer_leader(2).await;
@@ -309,7 +313,7 @@ async fn a_leader_with_an_earlier_file_or_none_leaves_fixed_apps_alone() {
             .then_some(())
     })
     .await;
-    wait_for_apps(&cluster, &["a", "own"]).await;
+    assert!(has_disabled_b().await.is_some());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

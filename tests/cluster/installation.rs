@@ -270,10 +270,8 @@ impl State {
 
 fn secrets_in(dir: &str) -> [String; 3] {
     let read = |name| {
-        fs::read_to_string(Path::new(dir).join(name))
-            .unwrap()
-            .trim()
-            .to_owned()
+        let text = fs::read_to_string(Path::new(dir).join(name)).unwrap();
+        text.lines().next().unwrap().to_owned()
     };
     ["cluster.secret", "first.key", "token.secret"].map(read)
 }

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
@@ -11,8 +12,10 @@ use serde_json::{Value, json};
 use switchboard_test_kit::{Ledger, PusherApp, PusherSocket, released_program};
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, PROGRAM, eventually};
+use crate::harness::{Cluster, PROGRAM, eventually, let_pass, scaled};
 use crate::released::rolling::replace;
+use crate::restore::restart_from;
+use crate::retention::story::request;
 
 const APP: PusherApp = PusherApp {
     id: "1",
@@ -362,4 +365,36 @@ async fn client_events_of_a_removed_app_do_not_go_out_as_those_of_the_next_one()
     eventually("the former event is dropped", is_dropped).await;
     receiver.judge(1).await;
     assert_eq!(receiver.ledger.lock().unwrap().missing(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_cluster_posts_no_event_of_an_app_before_the_command() {
+    let (mut cluster, receiver) = (Cluster::start(1, 1).await, Receiver::start().await);
+    cluster.create_app_for(&receiver, "client_event").await;
+    let members = json!({ "url": receiver.url, "events": ["member_added", "client_event"] });
+    let mut change = json!({ "webhooks": [members] });
+    change["webhooks"][0]["headers"] = json!({ "X-Token": "hush" });
+    request(
+        &cluster.http,
+        &cluster.node(1).api(),
+        "PATCH /v1/apps/1",
+        change,
+    )
+    .await;
+    let backup = cluster.file("backup").display().to_string();
+    assert_eq!(cluster.run(&["snapshot", "save", &backup]).await.0, 0);
+
+    cluster.gateways.clear();
+    restart_from(&mut cluster, &backup).await;
+    cluster.start_gateway("gw-1").await;
+    cluster.wait_ready().await;
+
+    // The node would post the member, and the gateway the event of the client.
+    let mut socket = cluster.member(&receiver, "presence-a", 1).await;
+    socket.whisper("presence-a", "client-e", json!(1)).await;
+    let_pass(scaled(Duration::from_secs(1)), "no request may come").await;
+    assert_eq!(receiver.ledger.lock().unwrap().missing(), 1);
+
+    assert_eq!(cluster.run(&["webhooks", "resume"]).await.0, 0);
+    receiver.judge(0).await;
 }

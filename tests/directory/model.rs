@@ -128,7 +128,10 @@ impl Model {
                     }
                     Outcome::WebhookPut(put)
                 }
-                Command::App(_) | Command::SealUrl { .. } | Command::WriteStore(_) => {
+                Command::App(_)
+                | Command::SealUrl { .. }
+                | Command::WriteStore(_)
+                | Command::Webhook(_) => {
                     unreachable!("these are not generated")
                 }
                 Command::ForgetGateways { names } => {

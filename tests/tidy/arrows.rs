@@ -2,8 +2,9 @@
 
 /// Parts of `src/program/` that each part may import. A part stands below all parts that import it.
 /// The manifest of a package says which other packages it may import.
-pub(crate) const PROGRAM_ARROWS: [(&str, &[&str]); 11] = [
+pub(crate) const PROGRAM_ARROWS: [(&str, &[&str]); 12] = [
     ("file_owner", &[]),
+    ("founding", &[]),
     ("installation", &["file_owner"]),
     ("shutdown", &[]),
     ("start_files", &[]),
@@ -23,7 +24,14 @@ pub(crate) const PROGRAM_ARROWS: [(&str, &[&str]); 11] = [
     ),
     (
         "roles",
-        &["cli", "config", "housekeeping", "installation", "shutdown"],
+        &[
+            "cli",
+            "config",
+            "founding",
+            "housekeeping",
+            "installation",
+            "shutdown",
+        ],
     ),
     ("command_line", &["cli", "config", "roles", "start_files"]),
     // For jepsen/fuzz and for tests.
@@ -415,7 +423,8 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 35] = [
 ];
 
 /// Parts of `src/node/` that each part may import.
-pub(crate) const NODE_ARROWS: [(&str, &[&str]); 29] = [
+pub(crate) const NODE_ARROWS: [(&str, &[&str]); 30] = [
+    ("retention", &[]),
     ("after_load", &[]),
     ("changes", &[]),
     ("metrics", &[]),
@@ -464,6 +473,7 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 29] = [
     (
         "settings",
         &[
+            "retention",
             "app_upkeep",
             "backup_schedule",
             "changes",

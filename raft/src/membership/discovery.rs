@@ -9,6 +9,8 @@
 //!   majority and no timeout suffices. The rest of the argument is that of `bootstrap`.
 //! - *An outdated list has a second guard.* An empty node refuses to found while a member of a
 //!   cluster looks for a former node at its address.
+//! - *A node that knows of an earlier cluster founds none*, and tells the others so. It still joins
+//!   that cluster, or a restored one.
 //! - *An empty directory is a new node*, with a new id and a new nonce. It has no vote until a
 //!   leader, and so a majority of the former voters, has given it one.
 //! - *A restored state begins under the same condition as a founding.* So a backup that was
@@ -35,7 +37,7 @@ use crate::leadership::{leader_of, leads};
 use crate::net::discovery::{ANY_NODE, Admission, Announcement, DiscoveryAnswer};
 use crate::net::frame::Purpose;
 use crate::net::link::{Destination, LinkError};
-use crate::settings::NodeId;
+use crate::settings::{NodeId, Settings};
 use crate::status::Standing;
 
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -61,6 +63,7 @@ pub(crate) struct Discovery {
     /// Peer addresses of all nodes; none for a node with founders or `join`.
     nodes: BTreeSet<String>,
     autopilot: bool,
+    founding_ban: Option<String>,
     progress: Mutex<DiscoveryProgress>,
 }
 
@@ -74,11 +77,9 @@ struct DiscoveryProgress {
 }
 
 impl Discovery {
-    pub(crate) fn new(
-        members: Arc<Members>,
-        nodes: BTreeSet<String>,
-        autopilot: bool,
-    ) -> Discovery {
+    pub(crate) fn new(members: Arc<Members>, settings: &Settings) -> Discovery {
+        let nodes = settings.nodes.clone();
+        let autopilot = settings.autopilot;
         let obstacle = (!nodes.is_empty()).then(|| "this node looks for the others".to_owned());
         let progress = Mutex::new(DiscoveryProgress {
             obstacle,
@@ -89,6 +90,7 @@ impl Discovery {
             members,
             nodes,
             autopilot,
+            founding_ban: settings.founding_ban.clone(),
             progress,
         }
     }
@@ -123,10 +125,13 @@ impl Discovery {
             {
                 return DiscoveryAnswer::Sought { by };
             }
-            return DiscoveryAnswer::Empty {
-                id: local.id,
-                record: self.own_record(),
-                nodes: self.nodes.clone(),
+
+            let id = local.id;
+            let record = self.own_record();
+            let nodes = self.nodes.clone();
+            return match self.founding_ban {
+                None => DiscoveryAnswer::Empty { id, record, nodes },
+                Some(_) => DiscoveryAnswer::Banned { id, record, nodes },
             };
         }
 
@@ -302,6 +307,10 @@ impl Discovery {
                  /readyz names any obstacle",
                 first = self.nodes.first().map_or("", String::as_str)
             ),
+            Err(obstacles) if obstacles.iter().all(FoundingObstacle::is_ban) => {
+                let ban = &obstacles[0];
+                format!("all nodes are empty, and they refuse to found a new cluster: {ban}")
+            }
             Err(obstacles) => {
                 let obstacles: Vec<String> = obstacles.iter().map(ToString::to_string).collect();
                 format!(
@@ -383,6 +392,12 @@ impl Discovery {
             }
         }
 
+        // A restored state is the earlier cluster. A node that waits for its cluster has no use for
+        // the advice.
+        if obstacles.is_empty() && !local.elections.is_held() {
+            obstacles.extend(self.ban(answers));
+        }
+
         if obstacles.is_empty() {
             Ok(founders)
         } else {
@@ -390,7 +405,19 @@ impl Discovery {
         }
     }
 
-    /// Id and record of the node at `address`, if it may be a founder.
+    /// Ban of a founding by this node, or else by another one.
+    fn ban<'a>(&'a self, answers: &'a Answers) -> Option<FoundingObstacle<'a>> {
+        if let Some(why) = &self.founding_ban {
+            return Some(FoundingObstacle::OwnBan { why });
+        }
+
+        let (address, _) = answers
+            .iter()
+            .find(|(_, answer)| matches!(answer, Ok(DiscoveryAnswer::Banned { .. })))?;
+        Some(FoundingObstacle::Ban { address })
+    }
+
+    /// Id and record of the node at `address`, if it is empty and has the same list.
     fn empty_node<'a>(
         &self,
         address: &'a str,
@@ -406,14 +433,17 @@ impl Discovery {
 
         let is_restored = self.members.local.elections.is_held();
         match answer {
-            DiscoveryAnswer::Empty { nodes, .. } if *nodes != self.nodes => {
-                Err(FoundingObstacle::OtherList { address, nodes })
-            }
-            DiscoveryAnswer::Empty { record, .. } if record.addresses.peer != address => {
+            DiscoveryAnswer::Empty { id, record, nodes }
+            | DiscoveryAnswer::Banned { id, record, nodes } => {
                 let reached = &record.addresses.peer;
-                Err(FoundingObstacle::OtherNode { address, reached })
+                if *nodes != self.nodes {
+                    Err(FoundingObstacle::OtherList { address, nodes })
+                } else if reached != address {
+                    Err(FoundingObstacle::OtherNode { address, reached })
+                } else {
+                    Ok((*id, record.clone()))
+                }
             }
-            DiscoveryAnswer::Empty { id, record, .. } => Ok((*id, record.clone())),
             DiscoveryAnswer::Sought { by } => Err(FoundingObstacle::Sought { address, by: *by }),
             DiscoveryAnswer::Restored if is_restored => {
                 Err(FoundingObstacle::RestoredTwice { address })

@@ -30,6 +30,10 @@ pub(super) enum FoundingObstacle<'a> {
     OtherNode { address: &'a str, reached: &'a str },
     #[error("node {by} of an existing cluster looks for its former member at {address}")]
     Sought { address: &'a str, by: NodeId },
+    #[error("{why}")]
+    OwnBan { why: &'a str },
+    #[error("{address} knows of an earlier cluster, and its /readyz says more")]
+    Ban { address: &'a str },
     #[error("{address} holds a restored state, and is about to begin with it")]
     Restored { address: &'a str },
     #[error("{address} holds a restored state, too, and only one node may")]
@@ -50,6 +54,12 @@ pub(super) enum FoundingObstacle<'a> {
         second: String,
         are_copies: bool,
     },
+}
+
+impl FoundingObstacle<'_> {
+    pub(super) fn is_ban(&self) -> bool {
+        matches!(self, Self::OwnBan { .. } | Self::Ban { .. })
+    }
 }
 
 fn same_id_remedy(are_copies: bool) -> &'static str {

@@ -41,6 +41,12 @@ pub(crate) enum DiscoveryAnswer {
     Follower { leader: Option<String> },
     /// The acceptor leads.
     Leader(Admission),
+    /// Like `Empty`, but the acceptor knows of an earlier cluster, and founds no new one.
+    Banned {
+        id: NodeId,
+        record: MemberRecord,
+        nodes: BTreeSet<String>,
+    },
 }
 
 /// Decision of the leader about a node that announced itself.

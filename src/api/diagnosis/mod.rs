@@ -147,6 +147,7 @@ fn with_majority(facts: &Facts) -> Vec<Finding> {
 
     findings.extend(gateways::lost(facts));
     findings.extend(pushes::unknown(facts).or_else(|| servers::unreported(facts)));
+    findings.extend(paused_webhooks(facts));
     findings.extend(of_webhooks(facts));
     findings.extend(unready(facts, &findings));
     findings.extend(blocked_logs(facts));
@@ -166,6 +167,16 @@ fn of_results(facts: &Facts, directory: &[Finding], is_server_named: bool) -> Ve
     findings.extend(pushes::missed(results));
     findings.extend(pushes::failed(results, is_outage_named, is_server_named));
     findings
+}
+
+fn paused_webhooks(facts: &Facts) -> Option<Finding> {
+    facts.webhooks.as_ref().ok().filter(|list| list.paused)?;
+
+    let title = "Webhooks are paused since the restore";
+    let finding = Finding::new(Subject::Webhooks, "webhooks_paused", title)
+        .text("The receivers from the backup, and those of apps, get no events.")
+        .remedy("If this cluster replaces the original, run `switchboard webhooks resume`.");
+    Some(finding)
 }
 
 fn of_webhooks(facts: &Facts) -> Vec<Finding> {

@@ -80,18 +80,12 @@ impl UnknownNames {
         }
     }
 
-    /// Warnings about the request so far.
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        match self {
-            Self::Reported(warnings) => warnings.lock().clone(),
-            Self::Refused | Self::Ignored => Vec::new(),
-        }
-    }
-
     /// Adds the warnings to an answer.
     pub(crate) fn report(&self, headers: &mut HeaderMap) {
-        for warning in self.warnings() {
-            warn(headers, &warning);
+        if let Self::Reported(warnings) = self {
+            for warning in warnings.lock().iter() {
+                warn(headers, warning);
+            }
         }
     }
 }

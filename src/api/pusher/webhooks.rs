@@ -101,6 +101,12 @@ impl WebhookPoster {
 
     /// Signs with the present secret, and uses the present password of the URL.
     async fn post(&self, owner: &App, key: u64, events: &[Bytes]) -> Result<(), PostError> {
+        if self.backend.has_paused_webhooks() {
+            return Err(PostError::refused(
+                "webhooks are paused since a restore; see `switchboard webhooks resume`",
+            ));
+        }
+
         let removed = || PostError::refused("the app no longer has this webhook");
         let app = self
             .backend

@@ -118,8 +118,11 @@ pub(crate) const CONNECTION: &[Parameter] = &[path(
     |_| name(),
 )];
 pub(crate) const GATEWAY: &[Parameter] = &[path("id", "Name of the gateway.", |_| name())];
-pub(crate) const WEBHOOK: &[Parameter] =
-    &[path("id", "ID of the webhook, such as `w-12`.", |_| name())];
+pub(crate) const WEBHOOK: &[Parameter] = &[path(
+    "id",
+    "ID of the webhook, such as `w-12`, or its name.",
+    |_| name(),
+)];
 pub(crate) const SESSION: &[Parameter] = &[path(
     "session",
     "ID of the session, such as `s-812`.",

@@ -94,7 +94,10 @@ async fn watch(
         by_user: wanted.user.is_some() || wanted.bare_prefix().is_some(),
         by_topic: wanted.topic.is_some(),
     };
-    filters.warn(&Admitted::of(request.extensions())?.unknown);
+    let unknown = &Admitted::of(request.extensions())?.unknown;
+    for warning in filters.warnings() {
+        unknown.add_warning(warning);
+    }
 
     let format = WatchFormat::accepted(request.headers());
     let stop = ListenerInfo::stop_of(request.extensions());

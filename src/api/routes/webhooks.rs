@@ -26,17 +26,21 @@ use switchboard_wire::http::{
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
+use super::admin_changes;
 use super::watch::{self, filters::Filters};
 use crate::answer::RevisionHeaders;
 use crate::audit::AuditTarget;
-use crate::extract::Admitted;
 use crate::extract::read::{Freshness, ReadResult};
 use crate::extract::request::{self, Query, Segment};
 use crate::extract::tenant::Tenant;
+use crate::extract::unknown_names::warn;
 use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::{Reach, Rule};
 use crate::webhook_sender::is_over;
 use crate::{Api, Error, marks};
+
+/// Start of the id of a webhook, before its number.
+const ID_PREFIX: &str = "w-";
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
@@ -54,7 +58,8 @@ pub(crate) const ROUTES: &[Route] = &[
     },
     Route {
         rule: Rule::of_app(Role::Control, Reach::All).audited("webhook.create"),
-        description: "The response has the generated secret, which no other response shows.",
+        description: "The response has the generated secret, which no other response shows. A taken name is a conflict, \
+                      and so is a URL that gets some of the events already, unless both webhooks have a name.",
         body: Some(Content::of::<WebhookBody>(
             r#"{"url":"https://example.com/changes","types":["user.online"]}"#,
         )),
@@ -104,6 +109,20 @@ pub(crate) const ROUTES: &[Route] = &[
         })
         .named("listDeadLetters", "List the dead letters of a webhook")
     },
+    Route {
+        rule: Rule::of_cluster(Role::Admin).audited("webhook.resume"),
+        description: "A restored cluster posts nothing to the webhooks of its backup, nor to those of apps, until this \
+                      request.",
+        answers: &[Success::empty(204, "No webhook is paused.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("POST", "/v1/webhooks:resume", |request, api| {
+            resume.call(request, api)
+        })
+        .named(
+            "resumeWebhooks",
+            "Resume the webhooks of a restored cluster",
+        )
+    },
 ];
 
 /// `POST /v1/webhooks`
@@ -113,7 +132,6 @@ async fn create(
     target: AuditTarget,
     request: Request,
 ) -> Result<Response, Error> {
-    let report = Admitted::of(request.extensions())?.unknown.clone();
     let mut body: WebhookBody =
         request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     target.set(without_secrets(&body.url));
@@ -137,19 +155,25 @@ async fn create(
         by_user: body.user.is_some() || body.prefix.is_some(),
         by_topic: false,
     };
-    filters.warn(&report);
+    let warnings = filters.warnings();
 
-    let request = match body.offline_after_ms {
-        0 => DirectoryRequest::PutWebhook(webhook),
-        offline_after_ms => DirectoryRequest::PutDelayedWebhook {
+    let request = match (body.name.as_deref(), body.offline_after_ms) {
+        (None, 0) => DirectoryRequest::PutWebhook(webhook),
+        (None, offline_after_ms) => DirectoryRequest::PutDelayedWebhook {
             webhook,
             offline_after_ms,
+        },
+        (Some(name), offline_after_ms) => DirectoryRequest::PutNamedWebhook {
+            webhook,
+            offline_after_ms,
+            name: checked_name(name)?,
         },
     };
     match api.ask(request).await? {
         Answer::WebhookPut(Ok(id)) => {
             let answer = WebhookAnswer {
-                id: name(id),
+                id: id_text(id),
+                name: body.name,
                 url: without_password(&body.url),
                 types: body.types,
                 user: body.user,
@@ -157,17 +181,14 @@ async fn create(
                 offline_after_ms: body.offline_after_ms,
                 secret: generated,
                 revision: id,
-                warnings: report.warnings(),
+                warnings,
             };
-            for warning in &answer.warnings {
-                tracing::warn!(
-                    webhook = answer.id,
-                    ?warning,
-                    "a new webhook ignores a field"
-                );
-            }
 
-            Ok(RevisionHeaders::revision(id).json(StatusCode::CREATED, &answer))
+            let mut response = RevisionHeaders::revision(id).json(StatusCode::CREATED, &answer);
+            for warning in &answer.warnings {
+                warn(response.headers_mut(), warning);
+            }
+            Ok(response)
         }
         Answer::WebhookPut(Err(refused)) => {
             let code = match refused {
@@ -177,8 +198,26 @@ async fn create(
             };
             Err(Error::new(code, refused.to_string()).applied(Applied::No))
         }
+        Answer::Changed(Err(refused)) => Err(admin_changes::refused(refused)),
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
     }
+}
+
+fn checked_name(text: &str) -> Result<Arc<str>, Error> {
+    let digits = text.strip_prefix(ID_PREFIX);
+    if digits.is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_digit())) {
+        return Err(Error::bad_request(format!(
+            "name: {text:?} has the form of an id; choose another one"
+        )));
+    }
+    request::name("name", text)
+}
+
+/// `POST /v1/webhooks:resume`
+async fn resume(State(api): State<Api>) -> Result<Response, Error> {
+    let revision = admin_changes::commit(&api, DirectoryRequest::ResumeWebhooks).await?;
+    admin_changes::until_applied(&api, revision).await;
+    Ok(RevisionHeaders::revision(revision).add_to(StatusCode::NO_CONTENT.into_response()))
 }
 
 fn webhook(tenant: &Tenant, body: &WebhookBody, secret: &str) -> Result<Webhook, Error> {
@@ -264,20 +303,20 @@ async fn list(
         let known = directory
             .webhooks()
             .filter(|(_, known)| known.webhook.app() == tenant.app());
-        known
-            .map(|(id, known)| status(id, known, directory.offline_after_ms(id)))
-            .collect()
+        WebhookList {
+            webhooks: known
+                .map(|(id, known)| status(directory, id, known))
+                .collect(),
+            paused: directory.has_paused_webhooks(),
+            revision: directory.revision(),
+        }
     };
 
     let read = match read_state(&api, &query, &uri, all).await? {
         LocalOrForwarded::Here(found) => found,
         LocalOrForwarded::Elsewhere(answer) => return Ok(answer),
     };
-    let list = WebhookList {
-        webhooks: read.value,
-        revision: read.revision,
-    };
-    Ok(read.headers.json(StatusCode::OK, &list))
+    Ok(read.headers.json(StatusCode::OK, &read.value))
 }
 
 /// `GET /v1/webhooks/{id}`
@@ -289,11 +328,7 @@ async fn get(
     uri: Uri,
 ) -> Result<Response, Error> {
     match one(&api, &tenant, &id, &query, &uri).await? {
-        LocalOrForwarded::Here(read) => {
-            let found = read.value;
-            let status = status(found.id, &found.registered, found.offline_after_ms);
-            Ok(read.headers.json(StatusCode::OK, &status))
-        }
+        LocalOrForwarded::Here(read) => Ok(read.headers.json(StatusCode::OK, &read.value.status)),
         LocalOrForwarded::Elsewhere(answer) => Ok(answer),
     }
 }
@@ -327,21 +362,20 @@ async fn delete(
     id: Segment,
     uri: Uri,
 ) -> Result<Response, Error> {
-    let number = id
-        .number("w-")
-        .ok_or_else(|| missing(&id).applied(Applied::No))?;
-
-    if tenant.app().is_some() || !api.backend.apps().is_empty() {
-        // The app of a webhook never changes, and no number is used again.
-        let found = one(&api, &tenant, &id, &Query::default(), &uri)
-            .await
-            .map_err(|error| error.applied(Applied::No))?;
-        if let LocalOrForwarded::Elsewhere(answer) = found
-            && !answer.status().is_success()
-        {
-            return Ok(answer);
+    let number = match id.number(ID_PREFIX) {
+        Some(number) if tenant.app().is_none() && api.backend.apps().is_empty() => number,
+        // The name and the app of a webhook never change, and no number is used again.
+        _ => {
+            let found = one(&api, &tenant, &id, &Query::default(), &uri).await;
+            match found.map_err(|error| error.applied(Applied::No))? {
+                LocalOrForwarded::Here(read) => read.value.id,
+                LocalOrForwarded::Elsewhere(answer) if answer.status().is_success() => {
+                    forwarded_number(answer).await?
+                }
+                LocalOrForwarded::Elsewhere(refusal) => return Ok(refusal),
+            }
         }
-    }
+    };
 
     match api.ask(DirectoryRequest::RemoveWebhook(number)).await? {
         Answer::WebhookRemoved(true, revision) => {
@@ -352,6 +386,23 @@ async fn delete(
             .with("as_of_revision", revision)),
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
     }
+}
+
+/// Number of the webhook in the answer of a directory node.
+async fn forwarded_number(answer: Response) -> Result<Revision, Error> {
+    let body = axum::body::to_bytes(answer.into_body(), usize::MAX).await;
+    let status = body
+        .ok()
+        .and_then(|body| serde_json::from_slice::<WebhookStatus>(&body).ok());
+    let number = status.and_then(|status| status.id.strip_prefix(ID_PREFIX)?.parse().ok());
+
+    number.ok_or_else(|| {
+        Error::new(
+            ErrorCode::Unavailable,
+            "a directory node broke its answer off",
+        )
+        .applied(Applied::No)
+    })
 }
 
 /// Result of a read in this process, or the forwarded answer of a directory node.
@@ -388,11 +439,11 @@ pub(crate) async fn read_state<T>(
         .map(LocalOrForwarded::Here)
 }
 
-/// Webhook with its number and its grace period for offline users.
+/// Webhook with its number and its status.
 struct FoundWebhook {
     id: Revision,
     registered: Arc<Registered>,
-    offline_after_ms: u32,
+    status: WebhookStatus,
 }
 
 async fn one(
@@ -402,15 +453,16 @@ async fn one(
     query: &Query,
     uri: &Uri,
 ) -> Result<LocalOrForwarded<FoundWebhook>, Error> {
-    let number = id.number("w-").ok_or_else(|| missing(id))?;
     let known = |directory: &Directory| {
+        let named = || directory.webhook_named(tenant.app(), id.text());
+        let number = id.number(ID_PREFIX).or_else(named)?;
         let known = directory
             .webhook(number)
             .filter(|known| known.webhook.app() == tenant.app())?;
         Some(FoundWebhook {
             id: number,
             registered: Arc::clone(known),
-            offline_after_ms: directory.offline_after_ms(number),
+            status: status(directory, number, known),
         })
     };
 
@@ -436,12 +488,11 @@ fn missing(id: &Segment) -> Error {
     )
 }
 
-fn name(id: Revision) -> String {
-    format!("w-{id}")
+fn id_text(id: Revision) -> String {
+    format!("{ID_PREFIX}{id}")
 }
 
-/// Status of a webhook, from its number and its grace period for offline users.
-fn status(id: Revision, known: &Registered, offline_after_ms: u32) -> WebhookStatus {
+fn status(directory: &Directory, id: Revision, known: &Registered) -> WebhookStatus {
     let Registered {
         webhook,
         report,
@@ -459,7 +510,8 @@ fn status(id: Revision, known: &Registered, offline_after_ms: u32) -> WebhookSta
     });
 
     WebhookStatus {
-        id: name(id),
+        id: id_text(id),
+        name: directory.webhook_name(id).map(text),
         url: without_password(&webhook.url),
         types: webhook.types.iter().map(text).collect(),
         user: webhook.user.as_ref().map(bare),
@@ -468,7 +520,7 @@ fn status(id: Revision, known: &Registered, offline_after_ms: u32) -> WebhookSta
             .as_ref()
             .map(bare)
             .filter(|prefix| !prefix.is_empty()),
-        offline_after_ms,
+        offline_after_ms: directory.offline_after_ms(id),
         signed: !webhook.secret.reveal().is_empty(),
         delivered: report.delivered,
         dead: report.dead,
@@ -476,6 +528,7 @@ fn status(id: Revision, known: &Registered, offline_after_ms: u32) -> WebhookSta
         behind: behind.collect(),
         failing,
         ended: is_over(report),
+        paused: directory.is_webhook_paused(id),
     }
 }
 

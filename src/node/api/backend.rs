@@ -155,6 +155,10 @@ impl AccessBackend for NodeBackend {
         Ok(self.requests.state.read().keys().cloned().collect())
     }
 
+    fn has_paused_webhooks(&self) -> bool {
+        self.requests.state.read().has_paused_webhooks()
+    }
+
     fn apps(&self) -> Apps {
         self.requests.app_secrets.plain_apps().0
     }
@@ -229,11 +233,17 @@ impl DirectoryBackend for NodeBackend {
         &'a self,
         users: &'a [&'a str],
         revision: Revision,
-        _alone: bool,
-    ) -> BoxFuture<'a, Vec<Option<u64>>> {
+        wait: Option<Duration>,
+    ) -> BoxFuture<'a, Option<Vec<Option<u64>>>> {
         Box::pin(async move {
-            self.feeds.hub.reached(revision).await;
-            self.feeds.hub.last_seen(users)
+            let hub = &self.feeds.hub;
+            let Some(wait) = wait else {
+                hub.reached(revision).await;
+                return Some(hub.last_seen(users));
+            };
+
+            let seen = hub.last_seen_at(users, revision);
+            Deadline::after(wait).limit(seen).await.ok()
         })
     }
 

@@ -215,7 +215,7 @@ impl Change {
         Some(change)
     }
 
-    /// Whether the frame has events. A revision may have only member events.
+    /// Whether the frame has events. A revision may have only member events, or only its time.
     pub(crate) fn concerns_replicas(&self) -> bool {
         self.len > 0
     }

@@ -162,26 +162,7 @@ impl WatchHub {
             self.held().floor = revision;
         } else if !events.is_empty() || !members.is_empty() {
             let (change, events) = Change::new(revision, at_ms, events, ends, members, owners);
-            let bytes = change.bytes();
-
-            let mut held = self.held();
-            if !events.is_empty() {
-                held.index(&change, &events);
-            }
-            held.events += change.len();
-            held.bytes += bytes;
-            if !change.is_settled() {
-                held.unsettled.push_back(Arc::clone(&change));
-                self.work.notify_one();
-            }
-
-            held.changes.push_back(RetainedChange {
-                change: Arc::clone(&change),
-                bytes,
-            });
-            self.shrink(&mut held);
-            self.publish_unsettled(&held);
-            drop(held);
+            self.retain(&change, &events);
 
             if change.concerns_replicas() {
                 self.interests.route(&change, &events);
@@ -195,6 +176,38 @@ impl WatchHub {
 
         // The position moves last, so that a watcher who sees it finds the change.
         self.advance(revision);
+    }
+
+    /// Retains the time of a revision without events, before that revision is published. It ends
+    /// the graces of webhooks, on which all leaders must agree.
+    pub(crate) fn retain_tick(&self, revision: Revision, at_ms: u64) {
+        if self.retention.events > 0 {
+            let owners = Owners::default();
+            let (change, events) =
+                Change::new(revision, at_ms, Vec::new(), Vec::new(), Vec::new(), owners);
+            self.retain(&change, &events);
+        }
+    }
+
+    fn retain(&self, change: &Arc<Change>, events: &Arc<Vec<Event>>) {
+        let bytes = change.bytes();
+        let mut held = self.held();
+        if !events.is_empty() {
+            held.index(change, events);
+        }
+        held.events += change.len();
+        held.bytes += bytes;
+        if !change.is_settled() {
+            held.unsettled.push_back(Arc::clone(change));
+            self.work.notify_one();
+        }
+
+        held.changes.push_back(RetainedChange {
+            change: Arc::clone(change),
+            bytes,
+        });
+        self.shrink(&mut held);
+        self.publish_unsettled(&held);
     }
 
     /// Drops the oldest changes while a limit is exceeded. The newest change always stays, however
@@ -402,6 +415,31 @@ impl WatchHub {
             seen.extend(users.iter().map(|user| held.last_close(user)));
         }
         seen
+    }
+
+    /// Like [`Self::last_seen`]; `None` while a backfill may still bring one of the times.
+    pub(crate) fn final_last_seen(&self, users: &[&str]) -> Option<Vec<Option<u64>>> {
+        // A backfill can begin or end during the search.
+        let was_whole = !self.awaits_backfill();
+        let seen = self.last_seen(users);
+
+        let is_whole = was_whole && !self.awaits_backfill();
+        (is_whole || seen.iter().all(Option::is_some)).then_some(seen)
+    }
+
+    /// Waits for [`Self::final_last_seen`] of users who are offline at an applied `revision`.
+    pub(crate) async fn last_seen_at(
+        &self,
+        users: &[&str],
+        revision: Revision,
+    ) -> Vec<Option<u64>> {
+        self.reached(revision).await;
+        loop {
+            if let Some(seen) = self.final_last_seen(users) {
+                return seen;
+            }
+            self.backfilled().await;
+        }
     }
 
     /// Waits for the changes up to an applied `revision`. The state machine publishes them a moment

@@ -38,6 +38,9 @@ use offline_grace::{Absence, Absences};
 /// Longest silence of a feed, whatever its filter.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
+/// Shortest time between two requests of a webhook for a tick.
+const TICK_EVERY: Duration = Duration::from_millis(100);
+
 /// Changes read from the hub at a time.
 const CHANGES_PER_READ: usize = 64;
 
@@ -66,6 +69,8 @@ pub(super) struct FeedEntry {
     pub(super) place: Option<FeedPlace>,
     /// Place of the first `user.offline` line that still waits for the grace.
     pub(super) first_waiting: Option<FeedPlace>,
+    /// Whether that grace is over by the clock, and the line waits for a log entry that says so.
+    pub(super) needs_tick: bool,
 }
 
 /// Point at which a reader has taken over from another one, as a new leader does for a webhook.
@@ -86,7 +91,10 @@ struct FeedReader {
     /// Mark up to which lines are not shown again.
     skip: Mark,
     absences: Absences,
+    /// Set for the reader of a webhook.
     takeover: Option<Takeover>,
+    /// Time before which that reader asks for no tick.
+    next_tick: Instant,
     /// Whether lines contain the mark to resume after, because revision and number are not enough.
     includes_marks: bool,
     position: watch::Receiver<Position>,
@@ -172,6 +180,7 @@ impl Feeds {
             cursor,
             skip,
             takeover,
+            next_tick: Instant::now(),
             position,
             restarts,
             changes: VecDeque::new(),
@@ -239,7 +248,7 @@ impl FeedReader {
             // A grace that ended before the next change is reported first: that change may be the
             // user's return.
             if let Some(at_ms) = self.changes.front().map(|change| change.at_ms)
-                && let Some(over) = self.absence_over(Some(at_ms))
+                && let Some(over) = self.absence_over(at_ms)
             {
                 self.queue_absence(over);
                 continue;
@@ -288,16 +297,14 @@ impl FeedReader {
 
             // The position was read before the changes, so none up to it was missed.
             self.cursor = self.cursor.max(applied);
-            if let Some(over) = self.absence_over(None) {
-                self.queue_absence(over);
+            let due = self.absences.due().map(|due| due.max(self.next_tick));
+            let due = due.map(|due| due.saturating_duration_since(Instant::now()));
+            if due == Some(Duration::ZERO) {
+                self.end_grace();
                 continue;
             }
 
             let quiet = PROGRESS_EVERY.saturating_sub(self.last_line_at.elapsed());
-            let due = self
-                .absences
-                .due()
-                .map(|due| due.saturating_duration_since(Instant::now()));
             let wait = due.map_or(quiet, |due| quiet.min(due));
             if let Ok(Err(_)) = Deadline::after(wait).limit(self.position.changed()).await {
                 return None;
@@ -351,16 +358,28 @@ impl FeedReader {
         Some(())
     }
 
-    /// First absence that has outlasted the grace: before a change at `at_ms`, or by now.
-    fn absence_over(&mut self, at_ms: Option<u64>) -> Option<(FeedPlace, Absence)> {
+    /// First absence that has outlasted the grace before a change at `at_ms`.
+    fn absence_over(&mut self, at_ms: u64) -> Option<(FeedPlace, Absence)> {
         // Everything before the reader's mark is read first, so that no mark leads back.
         if self.cursor < self.skip.0 {
             return None;
         }
+        self.absences.over_before(at_ms)
+    }
 
-        match at_ms {
-            Some(at_ms) => self.absences.over_before(at_ms),
-            None => self.absences.over(),
+    /// Acts on the first grace, which is over by the clock. Everything must have been read.
+    fn end_grace(&mut self) {
+        if self.takeover.is_none() {
+            if let Some(over) = self.absences.over() {
+                self.queue_absence(over);
+            }
+            return;
+        }
+
+        self.next_tick = Instant::now() + TICK_EVERY;
+        self.push_progress(self.cursor);
+        if let Some(progress) = self.ready.back_mut() {
+            progress.needs_tick = true;
         }
     }
 
@@ -417,6 +436,7 @@ impl FeedReader {
             subject,
             place,
             first_waiting,
+            needs_tick: false,
         });
     }
 

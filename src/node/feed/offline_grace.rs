@@ -4,6 +4,9 @@
 //! A user who returns in time is not reported at all. Waiting lines keep the order of their
 //! changes. So the progress of a reader has two parts: its place in the feed, and the first absence
 //! that is not reported yet. A mark with both parts resumes exactly.
+//!
+//! A watch ends a grace by its own clock, and its mark records that. The next leader of a webhook
+//! learns nothing from a deposed one, so there only the time of a later log entry ends a grace.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -89,10 +92,11 @@ impl Absences {
         absence.is_some_and(|absence| revision <= absence.hidden_until)
     }
 
-    /// Takes the first absence, if it outlasted the grace before a change at `at_ms`.
+    /// Takes the first absence, if it outlasted the grace before a change at `at_ms`. A clock that
+    /// has gone back by a grace ends it, too.
     pub(super) fn over_before(&mut self, at_ms: u64) -> Option<(FeedPlace, Absence)> {
         let grace_ms = millis(self.grace);
-        self.take_if(|absence| absence.at_ms.saturating_add(grace_ms) <= at_ms)
+        self.take_if(|absence| absence.at_ms.abs_diff(at_ms) >= grace_ms)
     }
 
     /// Takes the first absence, if it has outlasted the grace by now. Everything that happened must

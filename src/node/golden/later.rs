@@ -10,7 +10,8 @@ use switchboard_directory::{
     Directory, Entry, Event, Failing, FeedPlace, GatewayAddresses, Handover, KeyHash,
     MemberCommand, MemberRule, MessageRule, MessageRules, Op, OpenSession, Per, Policy, Reason,
     ReceiverProgress, ReceiverReport, Register, Retention, Revocation, Role, RuleChange,
-    RuleCommand, Secret, StoreChoice, StoreWrite, StreamKind, UrlOwner, WebhookReport,
+    RuleCommand, Secret, StoreChoice, StoreWrite, StreamKind, UrlOwner, Webhook, WebhookCommand,
+    WebhookReport,
 };
 use switchboard_wire::frames::WatchMessage;
 use switchboard_wire::http::{FailingGateway, PushCounts, PushStats, ServerEndCause};
@@ -816,6 +817,42 @@ fn a_key_without_topics_and_an_app_without_a_key_have_format_13() {
     let read = check_format(13, &entries, &[13, 13, 13], &directory);
     assert_eq!(read.key(&key.hash).map(|read| &**read), Some(&key));
     assert_eq!((read.apps().len(), read.apps().with_key("")), (2, None));
+}
+
+#[test]
+fn the_names_and_the_pause_of_webhooks_have_format_15() {
+    let webhook = Webhook {
+        key: 7,
+        url: "https://example.com/hook".into(),
+        secret: Secret::new("secret"),
+        types: Vec::new(),
+        user: None,
+        prefix: None,
+    };
+    let put = WebhookCommand::PutNamed {
+        webhook: webhook.clone(),
+        offline_after_ms: 5000,
+        name: "presence".into(),
+    };
+    let commands = [put, WebhookCommand::Resume].map(|command| vec![Command::Webhook(command)]);
+    let (entries, directory) = applied(commands.into());
+    let restored = directory.begin_anew().unwrap();
+
+    let read = check_format(15, &entries, &[15, 15], &restored);
+    assert_eq!(read.webhook_named(None, "presence"), Some(1));
+    assert!(read.is_webhook_paused(1) && read.offline_after_ms(1) == 5000);
+
+    let named = DirectoryRequest::PutNamedWebhook {
+        webhook,
+        offline_after_ms: 5000,
+        name: "presence".into(),
+    };
+    let requests = [named, DirectoryRequest::ResumeWebhooks];
+    check_run("webhook-requests-16.hex", &requests.map(numbered));
+    check_frame(
+        "webhooks-paused-16.hex",
+        &WatchMessage::WebhooksPaused(true),
+    );
 }
 
 #[test]

@@ -368,7 +368,8 @@ impl Watcher<'_> {
             let users = Vec::from_iter(request.users.iter().map(|user| &**user));
             let answer = LastSeenAnswer {
                 revision: self.cursor,
-                times: self.watches.hub.last_seen(&users),
+                // The watcher asks for missing times with a request, which can wait.
+                times: self.watches.hub.final_last_seen(&users).unwrap_or_default(),
             };
             self.writer.send(WatchMessage::LastSeen(answer)).await?;
         }

@@ -262,15 +262,17 @@ fn take_entry(waiting: &mut VecDeque<QueuedProposal>) -> (Entry, EntryCallers) {
 /// and that of a new webhook is its id. The state right after the end of a session lists the
 /// connections that the end closed. The events of dropped members can fill a quarter of a frame.
 fn needs_own_entry(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::OpenSession(_)
-            | Command::EndSession { .. }
-            | Command::Attachment(AttachmentCommand::Lose(_))
-            | Command::PutWebhook(_)
-            | Command::PutPatientWebhook { .. }
-            | Command::App(AppCommand::DropMembers { .. })
-    )
+    command.is_tick()
+        || matches!(
+            command,
+            Command::OpenSession(_)
+                | Command::Webhook(_)
+                | Command::EndSession { .. }
+                | Command::Attachment(AttachmentCommand::Lose(_))
+                | Command::PutWebhook(_)
+                | Command::PutPatientWebhook { .. }
+                | Command::App(AppCommand::DropMembers { .. })
+        )
 }
 
 /// Estimated bytes that a command adds to a shared entry; 0 if it is small or shares none.
@@ -318,6 +320,7 @@ fn shared_bytes(command: &Command) -> usize {
         | Command::Rule(_)
         | Command::Member(_)
         | Command::WriteStore(_)
+        | Command::Webhook(_)
         | Command::App(_) => 0,
     }
 }
@@ -357,6 +360,7 @@ fn is_essential(command: &Command) -> bool {
         | Command::Ban { .. }
         | Command::PutWebhook(_)
         | Command::PutPatientWebhook { .. }
+        | Command::Webhook(_)
         | Command::AdoptForm4
         | Command::RevokeTokens { .. }
         | Command::AdoptForm5

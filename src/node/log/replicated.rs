@@ -398,12 +398,13 @@ fn can_end_access(command: &Command) -> bool {
 
 /// Whether a command follows from the traffic of clients, and changes no key, app or rule.
 fn is_routine(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::Batch(_)
-            | Command::WriteStore(_)
-            | Command::Member(MemberCommand::Release { .. } | MemberCommand::Expire { .. })
-    )
+    command.is_tick()
+        || matches!(
+            command,
+            Command::Batch(_)
+                | Command::WriteStore(_)
+                | Command::Member(MemberCommand::Release { .. } | MemberCommand::Expire { .. })
+        )
 }
 
 /// Time to apply an entry of this length, as the bytes of a snapshot that load in the same time.
@@ -467,6 +468,9 @@ impl StateMachine for ReplicatedDirectory {
             if let Event::SessionOpened { session, .. } = event {
                 *session = self.urls.plain_session(session);
             }
+        }
+        if entry.is_tick() {
+            self.hub.retain_tick(index, entry.at_ms);
         }
         let ends = RetainedSessionEnd::all(applied.ends, &server_ends);
         self.hub.publish(

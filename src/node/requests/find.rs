@@ -51,9 +51,11 @@ impl Requests {
             return Err(Failure::NoQuorum);
         }
 
-        self.hub.reached(revision).await;
         let users: Vec<&str> = users.iter().map(|user| &**user).collect();
-        Ok(Answer::LastSeen(self.hub.last_seen(&users)))
+        let seen = Deadline::after(READ_WITHIN).limit(self.hub.last_seen_at(&users, revision));
+        seen.await
+            .map(Answer::LastSeen)
+            .map_err(|_| Failure::Overloaded)
     }
 }
 

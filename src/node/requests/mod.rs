@@ -11,6 +11,7 @@ mod reasons;
 mod refusal_quota;
 mod rules;
 mod store;
+mod webhooks;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::limits::BATCH_OPS_MAX;
 use switchboard_directory::{
     AppCommand, AppRefused, AuditRecord, Command, Epoch, KeyRefused, OpenRefused, OpenSession,
-    Outcome, Reason, Revision, Webhook,
+    Outcome, Reason, Revision,
 };
 use switchboard_peer::Directory;
 use switchboard_peer::lease;
@@ -81,6 +82,8 @@ pub(super) struct Requests {
     pub(super) has_redis: bool,
     /// Held while a refused request is counted and recorded, so that a flood can't pass the count.
     pub(super) refusal_lock: Arc<tokio::sync::Mutex<()>>,
+    /// Held while a new webhook is compared with the others and registered.
+    pub(super) webhook_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Request that has begun. All steps that need an order are done, and only the answer is missing.
@@ -168,7 +171,20 @@ impl Requests {
             DirectoryRequest::Undrain { gateway } => {
                 self.change_drain(Command::Undrain { gateway }).await
             }
-            DirectoryRequest::PutWebhook(webhook) => self.put_webhook(webhook).await,
+            DirectoryRequest::PutWebhook(webhook) => self.put_webhook(webhook, 0, None).await,
+            DirectoryRequest::PutDelayedWebhook {
+                webhook,
+                offline_after_ms,
+            } => self.put_webhook(webhook, offline_after_ms, None).await,
+            DirectoryRequest::PutNamedWebhook {
+                webhook,
+                offline_after_ms,
+                name,
+            } => {
+                self.put_webhook(webhook, offline_after_ms, Some(name))
+                    .await
+            }
+            DirectoryRequest::ResumeWebhooks => self.resume_webhooks().await,
             DirectoryRequest::RemoveWebhook(id) => self.remove_webhook(id).await,
             DirectoryRequest::Leases => self.remaining_leases().await,
             DirectoryRequest::Cluster => Ok(Answer::Cluster(self.cluster_with_leader_view().await)),
@@ -349,38 +365,7 @@ impl Requests {
         }
     }
 
-    /// Encrypts the secret and the URL of a new webhook.
-    fn seal_webhook(&self, webhook: &mut Webhook) {
-        if let Some(sealed) = self.webhook_secrets.sealed(&webhook.secret) {
-            webhook.secret = sealed;
-        }
-        self.seal_url(&mut webhook.url);
-    }
-
-    async fn put_webhook(&self, mut webhook: Webhook) -> Result<Answer, Failure> {
-        self.seal_webhook(&mut webhook);
-
-        match self.proposals.propose(Command::PutWebhook(webhook)).await? {
-            (_, Outcome::WebhookPut(id)) => Ok(Answer::WebhookPut(id)),
-            (_, other) => {
-                unreachable!("registering a webhook has an outcome of its own, not {other:?}")
-            }
-        }
-    }
-
-    async fn remove_webhook(&self, id: Revision) -> Result<Answer, Failure> {
-        let command = Command::RemoveWebhook { id };
-        match self.proposals.propose(command).await? {
-            (revision, Outcome::WebhookRemoved(existed)) => {
-                Ok(Answer::WebhookRemoved(existed, revision))
-            }
-            (_, other) => {
-                unreachable!("removing a webhook has an outcome of its own, not {other:?}")
-            }
-        }
-    }
-
-    /// Carries out a change of logouts, delayed webhooks, apps, keys or the audit log.
+    /// Carries out a change of logouts, apps, keys or the audit log.
     async fn change_records(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
         let refused = |kind, why| Ok(Answer::Changed(Err(ChangeRefused { kind, why })));
 
@@ -429,16 +414,6 @@ impl Requests {
         let command = match request {
             DirectoryRequest::RevokeTokens { user, revocation } => {
                 Command::RevokeTokens { user, revocation }
-            }
-            DirectoryRequest::PutDelayedWebhook {
-                mut webhook,
-                offline_after_ms,
-            } => {
-                self.seal_webhook(&mut webhook);
-                Command::PutPatientWebhook {
-                    webhook,
-                    offline_after_ms,
-                }
             }
             DirectoryRequest::PutApp(app) => {
                 // Each encryption gives another text, so the state can't recognise a repetition.
@@ -489,7 +464,6 @@ impl Requests {
             (_, Outcome::TokensRevoked(Err(why))) => Err(Failure::Refused {
                 why: why.to_string(),
             }),
-            (_, Outcome::WebhookPut(id)) => Ok(Answer::WebhookPut(id)),
             (_, Outcome::KeyPut(Err(why @ KeyRefused::Invalid))) => Err(Failure::Refused {
                 why: why.to_string(),
             }),

@@ -51,7 +51,7 @@ impl OldLog {
             nodes: vec![peer.address().to_string()],
         });
 
-        let hub = Arc::new(WatchHub::new(settings.retention()));
+        let hub = Arc::new(WatchHub::new(settings.retained_changes()));
         let state = ReplicatedDirectory::new(hub, &"old log".into(), UrlCipher::default());
         let state = Arc::new(state);
         let connector = Arc::new(Connector(directory.routes().clone()));

@@ -63,13 +63,9 @@ async fn call(node: &Node, method: Method, path: &str, body: String) -> Bytes {
 }
 
 async fn register(node: &Node, secret: &str) {
-    call(
-        node,
-        Method::POST,
-        "/v1/webhooks",
-        json!({"url": "http://127.0.0.1:1/", "secret": secret}).to_string(),
-    )
-    .await;
+    let number = SECRETS.iter().position(|known| *known == secret).unwrap();
+    let webhook = json!({"url": format!("http://127.0.0.1:1/{number}"), "secret": secret});
+    call(node, Method::POST, "/v1/webhooks", webhook.to_string()).await;
 }
 
 async fn backup(node: &Node) -> Bytes {

@@ -1,12 +1,13 @@
 //! Order in which the changes of an app's channels are posted.
 //!
 //! A departure waits, and an arrival within that time cancels it. Later changes of its channel wait
-//! behind it. The times are those of the log entries, so all leaders cancel the same pairs.
+//! behind it. No arrival cancels a departure that a former leader has seen: that leader may have
+//! posted it by its own clock, and the receiver would then miss the return.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use switchboard_directory::{ChannelChange, FeedPlace, Movement};
+use switchboard_directory::{ChannelChange, FeedPlace, Movement, Revision};
 
 /// Time in which a client can come back without causing a webhook, in ms.
 const RETURN_MS: u64 = 3000;
@@ -45,9 +46,18 @@ pub(super) struct ChannelSource {
     held_channels: BTreeMap<Arc<str>, FeedPlace>,
     departures: BTreeMap<Subject, FeedPlace>,
     due: VecDeque<FeedPlace>,
+    /// Revision up to which a former leader may have read the changes.
+    inherited: Revision,
 }
 
 impl ChannelSource {
+    pub(super) fn new(inherited: Revision) -> Self {
+        Self {
+            inherited,
+            ..Self::default()
+        }
+    }
+
     /// Adds the next change of the log.
     pub(super) fn add(&mut self, place: FeedPlace, at_ms: u64, change: ChannelChange) {
         // Waits that ended before this change come first, so that it can't cancel them.
@@ -58,7 +68,9 @@ impl ChannelSource {
         let is_departure = change.movement == Movement::Departure;
         if is_departure {
             self.departures.insert(subject, place);
-        } else if let Some(departure) = self.departures.remove(&subject) {
+        } else if let Some(departure) = self.departures.remove(&subject)
+            && departure.revision > self.inherited
+        {
             // The client is back in time, so neither change is posted.
             self.changes.remove(&departure);
             return;
@@ -90,8 +102,9 @@ impl ChannelSource {
             }
 
             if let Some(change) = self.changes.get(&place) {
-                if change.movement == Movement::Departure {
-                    self.departures.remove(&Subject::of(change));
+                let subject = Subject::of(change);
+                if self.departures.get(&subject) == Some(&place) {
+                    self.departures.remove(&subject);
                 }
                 self.due.push_back(place);
             }
@@ -112,6 +125,24 @@ impl ChannelSource {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_return_is_posted_if_a_former_leader_has_seen_the_departure() {
+        let mut source = ChannelSource::new(1);
+        for (revision, movement) in (1..).zip([Movement::Departure, Movement::Arrival]) {
+            let change = ChannelChange {
+                app: "app".into(),
+                channel: "a".into(),
+                user: Some("ann".into()),
+                movement,
+            };
+            source.add(FeedPlace { revision, n: 0 }, 100 * revision, change);
+        }
+
+        source.release(3100);
+        let taken = std::iter::from_fn(|| source.take()).map(|(_, change)| change.movement);
+        assert!(taken.eq([Movement::Departure, Movement::Arrival]));
+    }
 
     #[test]
     fn a_departure_waits_with_its_channel_and_a_return_cancels_it() {

@@ -20,11 +20,12 @@ use switchboard_directory::{
     App, AppCommand, AppOutboxes, AppWebhook, Command, DeadLetter, FeedPlace, Outcome,
     ReceiverProgress, ReceiverReport, Revision, WebhookReport,
 };
+use switchboard_raft::Raft;
 use switchboard_runtime::clock;
 use tokio::task::JoinSet;
 
-use super::TICK;
 use super::channel_source::ChannelSource;
+use super::{ConfirmFn, TICK, confirmation};
 use crate::leases::Leases;
 use crate::log::proposals::Proposals;
 use crate::log::replicated::ReplicatedDirectory;
@@ -37,6 +38,7 @@ const READ_MAX: usize = 256;
 
 /// Task that posts the outboxes of all apps while this node leads.
 pub(crate) struct AppWebhooks {
+    pub(crate) raft: Raft,
     pub(crate) state: Arc<ReplicatedDirectory>,
     pub(crate) proposals: Proposals,
     pub(crate) leases: Leases,
@@ -53,12 +55,20 @@ struct RunningSender {
     posted: Arc<AtomicU64>,
 }
 
+/// Leadership in which senders run.
+struct Tenure {
+    confirm: ConfirmFn,
+    /// Revision up to which a former leader may have read the changes.
+    inherited: Revision,
+}
+
 /// Senders of the apps that have waiting changes, by the key of their receiver.
 type Senders = BTreeMap<Arc<str>, BTreeMap<u64, RunningSender>>;
 
 impl AppWebhooks {
     pub(crate) async fn run(self) {
         let mut leadership = None;
+        let mut tenure = None;
         let mut senders = Senders::new();
         let mut report = Deadline::after(Duration::ZERO);
         let mut dropped = BTreeMap::new();
@@ -71,19 +81,25 @@ impl AppWebhooks {
             if leadership != now {
                 // Another leader may have posted since, so the senders restart from the log.
                 senders.clear();
+                tenure = now.as_ref().map(|now| Tenure {
+                    confirm: confirmation(&self.raft, now),
+                    inherited: self.state.read().revision(),
+                });
                 leadership = now;
             }
 
             let waiting = self.waiting(&mut dropped, leadership.is_some());
-            has_waiting = !waiting.is_empty();
+            let is_paused = self.state.read().has_paused_webhooks();
+            has_waiting = !waiting.is_empty() && !is_paused;
             senders.retain(|app, _| waiting.contains_key(app));
-            if leadership.is_none() {
+            let Some(tenure) = tenure.as_ref().filter(|_| !is_paused) else {
                 continue;
-            }
+            };
 
             let apps = self.poster.backend.apps();
             for app in waiting.keys().filter_map(|id| apps.get(id)) {
-                self.update_senders(app, senders.entry(Arc::clone(&app.id)).or_default());
+                let running = senders.entry(Arc::clone(&app.id)).or_default();
+                self.update_senders(app, running, tenure);
             }
 
             if report.has_passed() {
@@ -124,7 +140,12 @@ impl AppWebhooks {
         waiting
     }
 
-    fn update_senders(&self, app: &App, running: &mut BTreeMap<u64, RunningSender>) {
+    fn update_senders(
+        &self,
+        app: &App,
+        running: &mut BTreeMap<u64, RunningSender>,
+        tenure: &Tenure,
+    ) {
         let wanted: BTreeMap<u64, &AppWebhook> = app
             .webhooks
             .iter()
@@ -140,11 +161,11 @@ impl AppWebhooks {
         for (key, webhook) in wanted {
             running
                 .entry(key)
-                .or_insert_with(|| self.start(app, key, webhook));
+                .or_insert_with(|| self.start(app, key, webhook, tenure));
         }
     }
 
-    fn start(&self, app: &App, key: u64, webhook: &AppWebhook) -> RunningSender {
+    fn start(&self, app: &App, key: u64, webhook: &AppWebhook, tenure: &Tenure) -> RunningSender {
         let (posted, mut recorded) = {
             let directory = self.state.read();
             let known = directory
@@ -170,7 +191,8 @@ impl AppWebhooks {
                 receiver,
                 state: Arc::clone(&self.state),
                 proposals: self.proposals.clone(),
-                source: ChannelSource::default(),
+                confirm: Arc::clone(&tenure.confirm),
+                source: ChannelSource::new(tenure.inherited),
                 read,
                 posted: Arc::clone(&posted),
             },
@@ -216,6 +238,7 @@ struct OutboxRoute {
     receiver: AppReceiver,
     state: Arc<ReplicatedDirectory>,
     proposals: Proposals,
+    confirm: ConfirmFn,
     source: ChannelSource,
     /// Place before which everything was read.
     read: FeedPlace,
@@ -282,7 +305,8 @@ impl Route for OutboxRoute {
     }
 
     fn send(&self, events: Vec<Bytes>) -> BoxFuture<'static, Result<(), PostError>> {
-        self.receiver.send(events)
+        let sent = self.receiver.send(events);
+        (self.confirm)().then(|()| sent).boxed()
     }
 
     fn record(&self, report: WebhookReport, letters: Vec<DeadLetter>) -> BoxFuture<'static, bool> {

@@ -14,13 +14,14 @@ use switchboard_directory::{Command, DeadLetter, FeedPlace, Registered, Revision
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::http::Client;
 
+use super::ConfirmFn;
 use super::metrics::WebhookMetrics;
 use super::post::SignedPoster;
 use super::source::{self, Source};
 use crate::feed::Feeds;
 use crate::webhook_secrets::WebhookSecrets;
 
-/// Function that proposes a command and returns whether it took effect.
+/// Function that submits a command at once. Its future tells whether the command took effect.
 pub(super) type ProposeFn = Arc<dyn Fn(Command) -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// Settings and services that all senders share.
@@ -43,6 +44,7 @@ pub(super) struct ChangeRoute {
     post: Arc<SignedPoster>,
     source: Source,
     record: ProposeFn,
+    confirm: ConfirmFn,
     metrics: WebhookMetrics,
     /// Limits the log lines about lost changes. Dead letters and notices report all of them.
     losses: LogThrottle,
@@ -56,6 +58,7 @@ impl SenderContext {
         id: Revision,
         registered: &Registered,
         grace: Duration,
+        confirm: ConfirmFn,
     ) -> WebhookSender<ChangeRoute> {
         let http = match registered.webhook.app() {
             Some(_) => &self.http_of_apps,
@@ -82,6 +85,7 @@ impl SenderContext {
                     from,
                 ),
                 record: Arc::clone(&self.record),
+                confirm,
                 metrics: WebhookMetrics::new(&self.process),
                 losses: LogThrottle::default(),
             },
@@ -99,6 +103,11 @@ impl Route for ChangeRoute {
                 SourceItem::Event(entry.subject, place, entry.item.json)
             }
             source::SourceItem::Nothing => SourceItem::Nothing,
+            source::SourceItem::NeedsTick => {
+                // The source asks again if the tick is lost.
+                drop((self.record)(Command::tick()));
+                SourceItem::Nothing
+            }
             source::SourceItem::Compacted(oldest) => {
                 if self.losses.is_due() {
                     let webhook = self.post.id();
@@ -127,7 +136,12 @@ impl Route for ChangeRoute {
 
     fn send(&self, events: Vec<Bytes>) -> BoxFuture<'static, Result<(), PostError>> {
         let post = Arc::clone(&self.post);
-        async move { post.send(&events).await }.boxed()
+        let confirmed = (self.confirm)();
+        let sent = async move {
+            confirmed.await;
+            post.send(&events).await
+        };
+        sent.boxed()
     }
 
     fn record(&self, report: WebhookReport, letters: Vec<DeadLetter>) -> BoxFuture<'static, bool> {

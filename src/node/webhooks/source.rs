@@ -36,6 +36,8 @@ pub(super) enum SourceItem {
     Line(FeedPlace, FeedEntry),
     /// No wanted change. [`Source::settled`] may have moved on.
     Nothing,
+    /// A grace is over by the clock, and ends with the next log entry.
+    NeedsTick,
     /// Changes up to this revision are no longer retained.
     Compacted(Revision),
 }
@@ -91,6 +93,9 @@ impl Source {
                 if let Some(entry) = feed.next().await {
                     self.read = FeedPlace::after(entry.item.mark);
                     self.first_waiting = entry.first_waiting;
+                    if entry.needs_tick {
+                        return SourceItem::NeedsTick;
+                    }
                     return entry
                         .place
                         .filter(|place| self.takeover.is_none_or(|from| *place >= from.settled))

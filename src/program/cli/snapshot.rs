@@ -269,6 +269,12 @@ pub(super) fn show_new_cluster(
         );
     }
     warn_of_messages(&new_cluster.messages);
+    if new_cluster.webhooks_paused {
+        print::note(
+            "the webhooks of the new cluster are paused; unless it is a copy for a test, run \
+             `switchboard webhooks resume` when it is up",
+        );
+    }
     if !output.is_text() {
         return output.value(new_cluster);
     }

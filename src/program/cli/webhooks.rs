@@ -8,6 +8,7 @@ use serde::Deserialize;
 use switchboard_runtime::secret_file::read_secret;
 use switchboard_wire::http::{DeadLetters, WebhookAnswer, WebhookBody, WebhookList};
 
+use super::answer::Answer;
 use super::http::{ANSWER_TIMEOUT, ApiClient, encoded};
 use super::name_kind::NameKind;
 use super::print::{self, or_none};
@@ -17,9 +18,10 @@ use super::{ApiOptions, CommandError, Exit};
 /// Examples in the long help.
 const EXAMPLES: &str = r#"Examples:
   switchboard webhooks
-  switchboard webhooks add https://hooks.example.com/presence --types user.online,user.offline
+  switchboard webhooks add https://example.com/in --name users --types user.online,user.offline
   switchboard webhooks add https://hooks.example.com/rooms --types topic.occupied,topic.vacated
   switchboard webhooks dead w-12
+  switchboard webhooks resume
   switchboard webhooks remove w-12"#;
 
 /// Arguments of `webhooks`.
@@ -48,7 +50,7 @@ pub enum WebhooksVerb {
     Add(WebhookArgs),
     /// Remove a webhook
     Remove {
-        /// Id of the webhook, such as w-12
+        /// Name of the webhook, or its id, such as w-12
         #[arg(add = NameKind::Webhook)]
         id: String,
         /// API and output format.
@@ -57,9 +59,15 @@ pub enum WebhooksVerb {
     },
     /// Show the dead letters of a webhook, the newest first: changes that it refused for too long
     Dead {
-        /// Id of the webhook, such as w-12
+        /// Name of the webhook, or its id, such as w-12
         #[arg(add = NameKind::Webhook)]
         id: String,
+        /// API and output format.
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Let a restored cluster post to the webhooks of its backup, and to those of apps
+    Resume {
         /// API and output format.
         #[command(flatten)]
         api: ApiOptions,
@@ -71,6 +79,9 @@ pub enum WebhooksVerb {
 pub struct WebhookArgs {
     /// URL of the receiver
     pub url: String,
+    /// Name that no other webhook of the app has
+    #[arg(long)]
+    pub name: Option<String>,
     /// Only changes of these types, such as `user.online,user.offline`. By default, all but those
     /// about members
     #[arg(long, value_name = "TYPE,…", value_delimiter = ',')]
@@ -100,6 +111,7 @@ pub(super) async fn run(args: &WebhooksArgs) -> Result<(), CommandError> {
         Some(WebhooksVerb::Add(args)) => add(args).await,
         Some(WebhooksVerb::Remove { id, api }) => remove(id, api).await,
         Some(WebhooksVerb::Dead { id, api }) => dead(id, api).await,
+        Some(WebhooksVerb::Resume { api }) => resume(api).await,
     }
 }
 
@@ -121,6 +133,7 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
         "up to",
         "failing since",
         "error",
+        "name",
     ];
     let mut table = api.output.table(&columns, &["user", "prefix", "signed"]);
 
@@ -138,7 +151,8 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
             webhook.dead.to_string(),
             webhook.mark,
             or_none(since),
-            or_none(error),
+            or_none(error.or_else(|| webhook.paused.then(|| String::from("paused")))),
+            or_none(webhook.name),
         ];
         table.row(
             cells,
@@ -149,12 +163,32 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
             ],
         );
     }
-    table.show()
+    table.show()?;
+
+    if list.paused {
+        print::note(
+            "webhooks are paused since the restore; `switchboard webhooks resume` ends that",
+        );
+    }
+    Ok(())
+}
+
+async fn resume(api: &ApiOptions) -> Result<(), CommandError> {
+    let answer = ApiClient::new(api)?
+        .post(
+            "/v1/webhooks:resume",
+            Vec::new().into(),
+            None,
+            ANSWER_TIMEOUT,
+        )
+        .await?;
+    confirm("webhooks resume", &answer, "no webhook is paused", api)
 }
 
 async fn add(args: &WebhookArgs) -> Result<(), CommandError> {
     let WebhookArgs {
         url,
+        name,
         types,
         user,
         prefix,
@@ -167,6 +201,7 @@ async fn add(args: &WebhookArgs) -> Result<(), CommandError> {
     let offline_after = offline_after.unwrap_or_default().as_millis();
     let offline_after_ms = u32::try_from(offline_after).unwrap_or(u32::MAX);
     let body = WebhookBody {
+        name: name.clone(),
         url: url.clone(),
         types: types.clone(),
         user: user.clone(),
@@ -212,14 +247,18 @@ fn secret_in(file: &Path) -> Result<String, CommandError> {
 async fn remove(id: &str, api: &ApiOptions) -> Result<(), CommandError> {
     let path = format!("/v1/webhooks/{}", encoded(id));
     let answer = ApiClient::new(api)?.delete(&path).await?;
+    confirm("webhooks remove", &answer, &format!("{id} is removed"), api)
+}
+
+/// Reports the result of a route whose success has no body.
+fn confirm(verb: &str, answer: &Answer, done: &str, api: &ApiOptions) -> Result<(), CommandError> {
     if !answer.status.is_success() {
         api.output.body(&answer.body)?;
-        return Err(CommandError::of_answer("webhooks remove", &answer));
+        return Err(CommandError::of_answer(verb, answer));
     }
 
-    // The answer of this route has no body.
     if api.output.is_text() {
-        print::line(format!("{id} is removed").as_bytes())
+        print::line(done.as_bytes())
     } else {
         Ok(())
     }

@@ -77,7 +77,7 @@ fn document(text: &str) -> Result<Value, String> {
     })
 }
 
-/// List of apps in a document. An empty file is refused, because it would remove all fixed apps.
+/// List of apps in a document. An empty file is refused, because it would disable all fixed apps.
 fn entries(document: Value) -> Result<Vec<Value>, String> {
     if document
         .as_object()
@@ -95,7 +95,7 @@ fn entries(document: Value) -> Result<Vec<Value>, String> {
     match list {
         Some(Value::Array(entries)) => Ok(entries),
         _ => Err(String::from(
-            "expected only a list `apps`: a table [[apps]] for each app, or `apps = []` to remove all fixed apps",
+            "expected only a list `apps`: a table [[apps]] for each app, or `apps = []` to disable all fixed apps",
         )),
     }
 }

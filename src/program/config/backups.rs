@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use switchboard_node::BackupSchedule;
+use switchboard_node::{BackupSchedule, RetentionSettings};
 
 use super::ConfigError;
 use super::limits::{check_range, number};
@@ -31,9 +31,10 @@ pub struct BackupArgs {
     #[arg(long, help_heading = HEADING, value_name = "TIME", env = "SWITCHBOARD_BACKUP_EVERY", default_value = time_text(BackupSchedule::EVERY), value_parser = duration)]
     pub backup_every: Duration,
 
-    /// Number of backups of this cluster that stay in --backup-dir
-    #[arg(long, help_heading = HEADING, value_name = "N", env = "SWITCHBOARD_BACKUP_KEEP", default_value_t = BackupSchedule::KEEP)]
-    pub backup_keep: usize,
+    /// Number of backups of this cluster that stay in --backup-dir. Without the setting, a higher
+    /// value of an earlier start stays [default: 24]
+    #[arg(long, help_heading = HEADING, value_name = "N", env = "SWITCHBOARD_BACKUP_KEEP")]
+    pub backup_keep: Option<usize>,
 }
 
 impl BackupArgs {
@@ -43,12 +44,14 @@ impl BackupArgs {
     /// The first invalid setting, with the reason.
     pub fn schedule(&self, data_dir: &Path) -> Result<Option<BackupSchedule>, ConfigError> {
         let every = self.backup_every;
-        let keep = self.backup_keep;
         check_range("backup-every", every, EVERY_RANGE, time_text)?;
-        check_range("backup-keep", keep, KEEP_RANGE, number)?;
+        if let Some(keep) = self.backup_keep {
+            check_range("backup-keep", keep, KEEP_RANGE, number)?;
+        }
 
         let Some(dir) = self.backup_dir.clone() else {
-            if every == BackupSchedule::EVERY && keep == BackupSchedule::KEEP {
+            let usual = RetentionSettings::default().backup_keep();
+            if every == BackupSchedule::EVERY && self.backup_keep.is_none_or(|keep| keep == usual) {
                 return Ok(None);
             }
             return Err(ConfigError(String::from(
@@ -63,7 +66,7 @@ impl BackupArgs {
             )));
         }
 
-        Ok(Some(BackupSchedule { dir, every, keep }))
+        Ok(Some(BackupSchedule { dir, every }))
     }
 }
 
@@ -102,7 +105,6 @@ mod tests {
             let expected = BackupSchedule {
                 dir: dir.into(),
                 every: Duration::from_secs(3600),
-                keep: 24,
             };
             assert_eq!(schedule(&format!("--backup-dir {dir}")), Ok(Some(expected)));
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use switchboard_directory::{ApiKey, KeyHash, Role};
-use switchboard_node::{LogEngine, Settings};
+use switchboard_node::{LogEngine, RetentionSettings, Settings};
 use switchboard_peer::lease;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::tls::PeerName;
@@ -123,17 +123,20 @@ pub struct DirectoryArgs {
     #[arg(long, value_name = "SIZE", env = "SWITCHBOARD_DISK_RESERVE", default_value = size_text(Settings::default().disk_reserve), value_parser = size)]
     pub disk_reserve: u64,
 
-    /// Maximum changes retained for watches and histories. Older changes are compacted
-    #[arg(long, help_heading = HEADING, value_name = "N", env = "SWITCHBOARD_RETAIN_EVENTS", default_value_t = Settings::default().retain_events)]
-    pub retain_events: usize,
+    /// Maximum changes retained for watches and histories. Older changes are compacted. Without
+    /// the setting, a higher value of an earlier start stays [default: 1000000]
+    #[arg(long, help_heading = HEADING, value_name = "N", env = "SWITCHBOARD_RETAIN_EVENTS")]
+    pub retain_events: Option<usize>,
 
-    /// Maximum memory for these changes. The limit reached first applies
-    #[arg(long, help_heading = HEADING, value_name = "SIZE", env = "SWITCHBOARD_RETAIN_BYTES", default_value = size_text(Settings::default().retain_bytes), value_parser = size)]
-    pub retain_bytes: u64,
+    /// Maximum memory for these changes. The limit reached first applies. Without the setting, a
+    /// higher value of an earlier start stays [default: 256MiB]
+    #[arg(long, help_heading = HEADING, value_name = "SIZE", env = "SWITCHBOARD_RETAIN_BYTES", value_parser = size)]
+    pub retain_bytes: Option<u64>,
 
-    /// Maximum age of these changes, in memory and on disk
-    #[arg(long, help_heading = HEADING, value_name = "TIME", env = "SWITCHBOARD_RETAIN_AGE", default_value = time_text(Settings::default().retain_age), value_parser = duration)]
-    pub retain_age: Duration,
+    /// Maximum age of these changes, in memory and on disk. Without the setting, a higher value of
+    /// an earlier start stays [default: 30days]
+    #[arg(long, help_heading = HEADING, value_name = "TIME", env = "SWITCHBOARD_RETAIN_AGE", value_parser = duration)]
+    pub retain_age: Option<Duration>,
 
     /// Maximum changes from all gateways and services that wait at the leader. Further ones are
     /// refused temporarily
@@ -173,9 +176,10 @@ pub struct DirectoryArgs {
     #[arg(long, help_heading = super::security::HEADING, value_name = "FILE", env = "SWITCHBOARD_FIRST_KEY_FILE")]
     pub first_key_file: Option<PathBuf>,
 
-    /// Time for which the record of control and admin actions is kept
-    #[arg(long, help_heading = super::security::HEADING, value_name = "TIME", env = "SWITCHBOARD_AUDIT_KEEP", default_value = time_text(Settings::default().audit_keep), value_parser = duration)]
-    pub audit_keep: Duration,
+    /// Time for which the record of control and admin actions is kept. Without the setting, a
+    /// higher value of an earlier start stays [default: 30days]
+    #[arg(long, help_heading = super::security::HEADING, value_name = "TIME", env = "SWITCHBOARD_AUDIT_KEEP", value_parser = duration)]
+    pub audit_keep: Option<Duration>,
 
     /// Accept processes, clients and services without credentials, also on addresses that other
     /// machines can reach
@@ -289,25 +293,12 @@ impl DirectoryArgs {
             ));
         }
         check_timers(self.heartbeat, self.election)?;
-        if self.retain_events < 1000 || self.retain_bytes < 1 << 20 {
-            return refuse(format!(
-                "--retain-events is at least 1000, not {}, and --retain-bytes at least 1MiB, not {}: with less, watches would \
-                 often have to start again",
-                self.retain_events,
-                size_text(self.retain_bytes)
-            ));
-        }
-        if self.retain_age < Duration::from_secs(5) {
-            return refuse(String::from(
-                "--retain-age is at least 5s: with less, gateways would often have to load the directory again",
-            ));
-        }
+        let retention = self.retention()?;
         check_range("proposals-max", self.proposals_max, 64..=1_000_000, number)?;
 
         let security = self.security.load(PeerName::node(id), self.insecure)?;
         let mut api = security.protect(self.service_limits.limits(self.cors.cors_origins)?);
         api.goim = self.goim.nodes()?;
-        check_range("audit-keep", self.audit_keep, AUDIT_KEEP_RANGE, time_text)?;
         let first_key = self.first_key_file.as_deref().map(first_key).transpose()?;
         check_range(
             "webhook-dead-after",
@@ -338,15 +329,14 @@ impl DirectoryArgs {
             peers,
             join: self.join,
             nodes: self.nodes,
+            founding_ban: None,
             autopilot: self.autopilot,
             heartbeat: self.heartbeat,
             election: self.election,
             log_engine: self.log_engine,
             snapshot_every: self.snapshot_every,
             disk_reserve: self.disk_reserve,
-            retain_events: self.retain_events,
-            retain_bytes: self.retain_bytes,
-            retain_age: self.retain_age,
+            retention,
             proposals_max: self.proposals_max,
             memberships_max: self.member_limit.checked()?,
             api,
@@ -356,10 +346,41 @@ impl DirectoryArgs {
             first_key,
             apps: super::apps::read(self.apps_file.as_deref())?,
             preset_rule: None,
-            audit_keep: self.audit_keep,
             message_store: self.store.engine()?,
             message_store_max_size: self.store_size.size_max()?,
         })
+    }
+
+    /// Checks the limits beyond which the node deletes data.
+    fn retention(&self) -> Result<RetentionSettings, ConfigError> {
+        let limits = RetentionSettings {
+            retain_events: self.retain_events,
+            retain_bytes: self.retain_bytes,
+            retain_age: self.retain_age,
+            audit_keep: self.audit_keep,
+            backup_keep: self.backups.backup_keep,
+        };
+
+        if limits.retain_events() < 1000 || limits.retain_bytes() < 1 << 20 {
+            return Err(ConfigError(format!(
+                "--retain-events is at least 1000, not {}, and --retain-bytes at least 1MiB, not {}: with less, watches would \
+                 often have to start again",
+                limits.retain_events(),
+                size_text(limits.retain_bytes())
+            )));
+        }
+        if limits.retain_age() < Duration::from_secs(5) {
+            return Err(ConfigError(String::from(
+                "--retain-age is at least 5s: with less, gateways would often have to load the directory again",
+            )));
+        }
+        check_range(
+            "audit-keep",
+            limits.audit_keep(),
+            AUDIT_KEEP_RANGE,
+            time_text,
+        )?;
+        Ok(limits)
     }
 }
 

@@ -30,6 +30,10 @@ const GATEWAY_ID: &str = "standalone";
 /// Default address of the API.
 pub(super) const LISTEN_API: &str = "127.0.0.1:8100";
 
+/// Reason why a process without peers founds no cluster with a secret that it has not created.
+const SHARED_SECRET: &str = "its cluster secret exists already, so other hosts may have it, and each would become a \
+    cluster of its own. Give --nodes with all hosts, or with this one alone, or restore a backup";
+
 /// Settings of the roles that make no sense for a process without peers, or that it chooses itself.
 const OMITTED: [&str; 15] = [
     "id",
@@ -216,7 +220,8 @@ impl ServeArgs {
     /// Secrets that a start has to create in the data directory.
     ///
     /// # Errors
-    /// When the state exists and its cluster secret does not, or a host with peers lacks a secret.
+    /// When the state exists and its cluster secret does not, a host with peers lacks a secret, or
+    /// a process without peers and without a state has the cluster secret of another one.
     pub fn missing_secrets(&self) -> Result<Vec<&'static str>, ConfigError> {
         let dir = self.data_dir();
         let refused = |why: String| ConfigError(format!("--data-dir {}: {why}", dir.display()));
@@ -260,7 +265,18 @@ impl ServeArgs {
         if self.has_peers() && !missing.is_empty() {
             return Err(lacks_secrets(&missing, &dir));
         }
+
+        let has_own_secret = missing.contains(&CLUSTER_SECRET)
+            || (serve_node_dir(&dir).exists() && !self.names_cluster_secret());
+        if !self.has_peers() && !has_state && !has_own_secret {
+            return Err(refused(format!("it has no state, but {SHARED_SECRET}")));
+        }
         Ok(missing)
+    }
+
+    fn names_cluster_secret(&self) -> bool {
+        let roles = self.as_given(&self.nowhere());
+        roles.is_ok_and(|roles| !roles.node.security.cluster_secret_file.is_empty())
     }
 
     /// Checks the settings of a process without peers, whose node listens at `peer`. The secrets
@@ -272,7 +288,12 @@ impl ServeArgs {
         &self,
         peer: SocketAddr,
     ) -> Result<(node::Settings, gateway::Settings), ConfigError> {
-        self.roles(&Addressing::Alone(peer))?.settings().await
+        let (mut node, gateway) = self.roles(&Addressing::Alone(peer))?.settings().await?;
+        // A start with `--nodes` that found nobody has left files, but no state.
+        node.founding_ban = self
+            .names_cluster_secret()
+            .then(|| SHARED_SECRET.to_owned());
+        Ok((node, gateway))
     }
 
     /// Checks the settings without a start, and returns them. Secrets that the start would create
@@ -529,7 +550,7 @@ mod tests {
             (7, 7)
         );
         assert_eq!(
-            (node.audit_keep, &*node.listen_api),
+            (node.retention.audit_keep(), &*node.listen_api),
             (Duration::from_secs(48 * 3600), "127.0.0.1:0")
         );
         assert_eq!(
@@ -564,10 +585,8 @@ mod tests {
                 "{other}"
             );
         }
-        assert_eq!(
-            missing("--cluster-secret-file a --first-key-file b").unwrap(),
-            [TOKEN_SECRET, METRICS_KEY]
-        );
+        let shared = missing("--cluster-secret-file a --first-key-file b");
+        assert!(shared.unwrap_err().contains("Give --nodes"));
         keep_or_write(&serve_node_dir(dir).join("identity"), "").unwrap();
         assert!(missing("").unwrap_err().contains("no cluster.secret"));
         assert_eq!(

@@ -1,5 +1,6 @@
 //! Process of a directory node.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use switchboard_api::telemetry;
@@ -12,7 +13,9 @@ use super::credentials::Credentials;
 use super::waiting::{self, FIRST_LINE_WITHIN};
 use super::{ReadyLine, failed, fit_node, housekeeping};
 use crate::cli::CommandError;
-use crate::config::DirectoryArgs;
+use crate::config::{ConfigError, DirectoryArgs};
+use crate::founding;
+use crate::installation::{is_data_dir, is_restored};
 use crate::shutdown::Shutdown;
 
 /// Runs a directory node until a signal ends it.
@@ -25,10 +28,48 @@ pub async fn run(args: DirectoryArgs) -> Result<(), CommandError> {
         tracing::info!("{shortage}");
     }
 
+    let mark = guard_founding(&mut settings)?;
+    let print = move |line: &mut ReadyLine, is_ready| {
+        mark(is_ready);
+        line.print(is_ready);
+    };
+
     let shutdown = Shutdown::default();
     let _tasks = housekeeping(&shutdown);
     let start = async |settings, stop| Node::start(settings, stop).await.map_err(failed);
-    serve(settings, start, &shutdown, ReadyLine::print).await
+    serve(settings, start, &shutdown, print).await
+}
+
+/// Keeps a node from founding a second cluster with the secret of an earlier one. The result marks
+/// the secret when it is told that the process is ready.
+///
+/// # Errors
+/// If the node is empty, and has no other nodes whose cluster it could join.
+pub(super) fn guard_founding(
+    settings: &mut node::Settings,
+) -> Result<impl Fn(bool) + Send + use<>, CommandError> {
+    let paths = settings.secrets.iter().flat_map(|secrets| secrets.paths());
+    let files: Vec<PathBuf> = paths.map(Path::to_owned).collect();
+    if let Some(why) = files.iter().find_map(|file| founding::obstacle(file)) {
+        settings.founding_ban = Some(why);
+    }
+
+    let dir = &settings.data_dir;
+    let can_only_found = !settings.peers.is_empty() || settings.nodes.len() == 1;
+    let is_empty = !is_data_dir(dir) && !is_restored(dir);
+    if let Some(why) = &settings.founding_ban
+        && can_only_found
+        && is_empty
+    {
+        let why = format!("{} has no state, but {why}", dir.display());
+        return Err(ConfigError(why).into());
+    }
+
+    Ok(move |is_ready| {
+        if let Some(file) = files.first().filter(|_| is_ready) {
+            founding::mark(file);
+        }
+    })
 }
 
 /// Starts a node with `start`, and runs it until `shutdown`. `print` gets its lines for stdout.

@@ -16,10 +16,10 @@ use switchboard_runtime::net::Listener;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use super::{failed, fit_serve, housekeeping};
+use super::{ReadyLine, failed, fit_serve, housekeeping};
 use crate::cli::CommandError;
 use crate::config::ServeArgs;
-use crate::installation::{keep_or_write, new_secret};
+use crate::installation::{CLUSTER_SECRET, keep_or_write, new_secret, serve_node_dir};
 use crate::shutdown::Shutdown;
 use inner_node::InnerNode;
 
@@ -45,7 +45,12 @@ pub async fn run(args: ServeArgs) -> Result<(), CommandError> {
     if let Some(shortage) = fit_serve(&mut of_node, &mut of_gateway) {
         tracing::info!("{shortage}");
     }
-    let print = introduction::reporter(args, &of_gateway);
+    let mark = super::directory::guard_founding(&mut of_node)?;
+    let mut report = introduction::reporter(args, &of_gateway);
+    let print = move |line: &mut ReadyLine, is_ready| {
+        mark(is_ready);
+        report(line, is_ready);
+    };
 
     let shutdown = Shutdown::default();
     let mut tasks = housekeeping(&shutdown);
@@ -131,8 +136,17 @@ async fn prepare_host(args: &ServeArgs) -> Result<Prepared, CommandError> {
 }
 
 fn create_secrets(args: &ServeArgs) -> Result<(), CommandError> {
-    for name in args.missing_secrets()? {
-        let file = args.data_dir().join(name);
+    let missing = args.missing_secrets()?;
+    let dir = args.data_dir();
+    let unusable = |error| failed(format!("--data-dir {}: {error}", dir.display()));
+
+    // The folder tells a start that was interrupted from one with the secrets of another host.
+    if missing.contains(&CLUSTER_SECRET) {
+        switchboard_node::make_private(&serve_node_dir(&dir)).map_err(unusable)?;
+    }
+
+    for name in missing {
+        let file = dir.join(name);
         keep_or_write(&file, &new_secret(name)).map_err(|error| {
             failed(format!(
                 "--data-dir: {} can't be written: {error}",
@@ -142,10 +156,9 @@ fn create_secrets(args: &ServeArgs) -> Result<(), CommandError> {
         tracing::info!(file = %file.display(), "a secret was created");
     }
 
-    let dir = args.data_dir();
     switchboard_node::make_private(&dir)
         .and_then(|()| crate::installation::adopt_restored(&dir))
-        .map_err(|error| failed(format!("--data-dir {}: {error}", dir.display())))
+        .map_err(unusable)
 }
 
 /// Starts the node, unless it has no peers although its cluster has grown.

@@ -792,6 +792,7 @@ export interface components {
         };
         WebhookAnswer: {
             id: string;
+            name?: string;
             offline_after_ms?: number;
             prefix?: string;
             revision: number;
@@ -810,6 +811,7 @@ export interface components {
             since: string;
         };
         WebhookList: {
+            paused?: boolean;
             revision: number;
             webhooks: components["schemas"]["WebhookStatus"][];
         };
@@ -821,7 +823,9 @@ export interface components {
             failing: components["schemas"]["WebhookFailing"] | null;
             id: string;
             mark: string;
+            name?: string;
             offline_after_ms?: number;
+            paused?: boolean;
             prefix: string | null;
             signed: boolean;
             types: string[];

@@ -12,6 +12,9 @@ use super::is_zero;
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WebhookBody {
+    /// Name that no other webhook of the app has. It can take the place of the id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// URL that gets the changes.
     pub url: String,
     /// Headers of the requests. Answers hide them, like a password of the URL.
@@ -40,6 +43,9 @@ pub struct WebhookBody {
 pub struct WebhookAnswer {
     /// Id of the webhook.
     pub id: String,
+    /// Name of the webhook, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// URL that gets the changes.
     pub url: String,
     /// Only these types of events; empty: all except those about members.
@@ -59,7 +65,7 @@ pub struct WebhookAnswer {
     pub secret: Option<String>,
     /// Revision after which changes are delivered.
     pub revision: u64,
-    /// Fields and filters of the request that have no effect. Left out if there are none.
+    /// Filters of the request that have no effect. Left out if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -70,6 +76,9 @@ pub struct WebhookAnswer {
 pub struct WebhookStatus {
     /// Id of the webhook.
     pub id: String,
+    /// Name of the webhook, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// URL that gets the changes.
     pub url: String,
     /// Only these types of events; empty: all.
@@ -98,6 +107,9 @@ pub struct WebhookStatus {
     /// more is sent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ended: bool,
+    /// Whether the webhook comes from a backup, and waits for `POST /v1/webhooks:resume`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
 }
 
 /// User who is behind the mark of a webhook.
@@ -126,6 +138,9 @@ pub struct WebhookFailing {
 pub struct WebhookList {
     /// Webhooks, in the order of their registration.
     pub webhooks: Vec<WebhookStatus>,
+    /// Whether the cluster is restored, and its webhooks wait for `POST /v1/webhooks:resume`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
     /// Revision that the answer shows.
     pub revision: u64,
 }

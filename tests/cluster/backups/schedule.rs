@@ -215,3 +215,30 @@ async fn backups_stop_before_the_log_lacks_space() {
     cluster.disk(1).obey("space 1000000000");
     above(&cluster, 1, LAST_SUCCESS, 0.0).await;
 }
+
+#[tokio::test]
+async fn a_start_without_the_number_of_backups_keeps_the_higher_one_of_an_earlier_start() {
+    let mut cluster = Cluster::found(1);
+    let dir = cluster.file("backups");
+    cluster.start_all(&flags(&dir, "1s", "100"), 0).await;
+    let first = eventually("a first backup", async || backups(&dir).pop_last()).await;
+    kill(&mut cluster, 1);
+
+    // Names of earlier years stand for a long history.
+    let name = first.file_name().unwrap().to_str().unwrap();
+    let time = name.split('-').nth(2).unwrap();
+    for year in 1990..2020 {
+        let earlier = name.replace(time, &format!("{year}0101T000000.000Z"));
+        std::fs::copy(&first, dir.join(earlier)).unwrap();
+    }
+    let history = backups(&dir);
+
+    cluster.start_all(&flags(&dir, "1s", "")[..4], 0).await;
+    grows(&cluster, LAST_SUCCESS, 3).await;
+    assert!(backups(&dir).is_superset(&history));
+    kill(&mut cluster, 1);
+
+    cluster.start_all(&flags(&dir, "1s", "2"), 0).await;
+    let has_shrunk = async || (backups(&dir).len() <= 3).then_some(());
+    eventually("a setting lowers the number", has_shrunk).await;
+}

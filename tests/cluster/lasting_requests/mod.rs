@@ -12,7 +12,7 @@ use crate::session_streams::process::Stream;
 
 /// Routes that a caller can't make wait. They answer from memory, or after one exchange with the
 /// leader, the store or the gateways.
-const BRIEF: [&str; 39] = [
+const BRIEF: [&str; 40] = [
     "GET /accept-traffic",
     "GET /livez",
     "GET /metrics",
@@ -52,6 +52,7 @@ const BRIEF: [&str; 39] = [
     "DELETE /v1/users/{user}/messages",
     "DELETE /v1/webhooks/{id}",
     "POST /v1/cluster/snapshot",
+    "POST /v1/webhooks:resume",
 ];
 
 /// Routes without a body that hand a task to a node, which carries it out without its caller.

@@ -96,11 +96,11 @@ pub(super) async fn start(cluster: &mut Cluster, archive: &Path, engine: &str) {
         .collect::<Vec<_>>();
     if let Ok(key) = std::fs::read_to_string(archive.join("first-key.txt")) {
         cluster.http = cluster.http.with_key(key.trim());
+        // A node marks its cluster secret, and the archive must stay as it is.
         let flag = |name| {
-            format!(
-                "--{name}-file={}",
-                archive.join(name).with_extension("txt").display()
-            )
+            let copy = cluster.file(name);
+            std::fs::copy(archive.join(name).with_extension("txt"), &copy).unwrap();
+            format!("--{name}-file={}", copy.display())
         };
         arguments.extend(["cluster-secret", "first-key"].map(flag));
     }

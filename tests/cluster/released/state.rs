@@ -6,6 +6,7 @@ use switchboard_test_kit::http::Client;
 
 use super::{assert_none, losses};
 use crate::harness::{Cluster, Http, eventually, patience};
+use crate::retention::story::request;
 
 /// Users whose connections are shown.
 pub const USERS: [&str; 7] = [
@@ -130,7 +131,8 @@ pub async fn assert_kept(what: &str, released: &Value, http: &Http, api: &str) {
     assert_none(&losses(what, released, &today, &same));
 }
 
-/// Asserts that a restored cluster has no connection, and all else that a release has shown.
+/// Asserts that a restored cluster has no connection, and all else that a release has shown. Ends
+/// the pause of its webhooks.
 pub async fn assert_restored(what: &str, released: &Value, cluster: &Cluster) {
     let mut kept = released.clone();
     kept.as_object_mut()
@@ -141,7 +143,10 @@ pub async fn assert_restored(what: &str, released: &Value, cluster: &Cluster) {
         .map(|user| (user, json!({ "online": false })))
         .into_iter()
         .collect();
-    assert_kept(what, &kept, &cluster.http, &cluster.node(1).api()).await;
+    let api = cluster.node(1).api();
+    assert_kept(what, &kept, &cluster.http, &api).await;
+
+    request(&cluster.http, &api, "POST /v1/webhooks:resume", Value::Null).await;
 }
 
 /// Asserts that a node takes a new connection, and posts it to the stored webhook.

@@ -183,3 +183,40 @@ async fn a_webhook_that_wanted_none_of_many_events_is_told_of_no_loss_after_a_re
     eventually("the next event", async || receiver.has("bob").then_some(())).await;
     assert_eq!(receiver.first_copies().len(), 2);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn last_seen_is_never_null_while_a_node_loads_its_events() {
+    let mut cluster = Cluster::start(1, 1).await;
+    let mut session = Session::open(&cluster.http, &cluster.node(1).api(), "custom").await;
+    session.register(1, "ann").await;
+    session.unregister(1).await;
+    let last_seen = cluster.user(&cluster.node(1).api(), "ann").await["last_seen"].take();
+    take_snapshots(&cluster).await;
+    cluster.gateways.values_mut().for_each(Process::kill);
+    cluster.nodes.values_mut().for_each(Process::kill);
+
+    // The node reads its only file of events from a pipe, and so waits for the test.
+    let mut files = std::fs::read_dir(cluster.data_dir(1).join("events")).unwrap();
+    let file = files.next().unwrap().unwrap().path();
+    let events = std::fs::read(&file).unwrap();
+    std::fs::remove_file(&file).unwrap();
+    let made = std::process::Command::new("mkfifo").arg(&file).status();
+    assert!(made.unwrap().success());
+    cluster.nodes.get_mut(&1).unwrap().restart().await;
+    cluster.start_gateway("gw-1").await;
+
+    for api in cluster.apis() {
+        eventually("the look-up says what it waits for", async || {
+            let read = cluster.http.try_get(&api, "/v1/users/ann?timeout_ms=300");
+            let read = read.await?;
+            assert_eq!(read.status, 503, "{}", read.body);
+            read.body.to_string().contains("last_seen").then_some(())
+        })
+        .await;
+    }
+
+    std::fs::write(&file, events).unwrap();
+    for api in cluster.apis() {
+        assert_eq!(cluster.user(&api, "ann").await["last_seen"], last_seen);
+    }
+}

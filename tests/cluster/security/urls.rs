@@ -51,7 +51,7 @@ async fn register(cluster: &Cluster, url: &str, nth: u32) {
     for (path, body) in [
         (
             "/v1/webhooks",
-            json!({ "url": format!("{url}/webhook"), "types": ["user.online"], "prefix": "client" }),
+            json!({ "name": format!("n{nth}"), "url": format!("{url}/webhook"), "types": ["user.online"], "prefix": "client" }),
         ),
         ("/v1/apps", app),
         (

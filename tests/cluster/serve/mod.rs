@@ -2,6 +2,7 @@
 
 mod failures;
 mod restarts;
+mod second_clusters;
 mod start;
 
 use serde_json::Value;

@@ -9,7 +9,7 @@ use super::{STORED, STORED_IN_URL, Tenant, call, catch_up, column, connect, expe
 use crate::harness::{Cluster, SYNC, eventually, in_time};
 
 /// Beginnings of the routes that keys of apps can't use.
-const OF_CLUSTER: [&str; 8] = [
+const OF_CLUSTER: [&str; 9] = [
     "/v1/cluster",
     "/v1/diagnosis",
     "/v1/message-store",
@@ -18,6 +18,7 @@ const OF_CLUSTER: [&str; 8] = [
     "/v1/audit",
     "/v1/apps",
     "/v1/gateways/",
+    "/v1/webhooks:resume",
 ];
 
 /// Beginnings of the routes that need no key. Those of Pusher have signatures.

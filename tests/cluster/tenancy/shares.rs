@@ -103,12 +103,9 @@ async fn the_watches_and_webhooks_of_one_app_leave_room_for_another() {
                 .unwrap_err()
                 .starts_with("429")
         );
-        for status in [201; 64].into_iter().chain([409]) {
-            expect(
-                status,
-                http.post(&api, &webhooks, json!({ "url": receiver.url }))
-                    .await,
-            );
+        for (number, status) in [201; 64].into_iter().chain([409]).enumerate() {
+            let webhook = json!({ "url": format!("{}?{number}", receiver.url) });
+            expect(status, http.post(&api, &webhooks, webhook).await);
         }
     }
 }

@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
 use switchboard_push::view::{AtRevision, LocatedConnection};
 use switchboard_runtime::clock::Rfc3339;
+use switchboard_wire::http::ErrorCode;
 
 use crate::extract::read::{Freshness, ReadResult};
 use crate::{Backend, Error, OfflineUsers};
@@ -87,7 +88,7 @@ pub(super) async fn find<'a>(
     };
 
     let mut found = fresh.read_found(view, look).await?;
-    ask_last_seen(backend, fresh, &mut found.value).await;
+    ask_last_seen(backend, fresh, &mut found.value).await?;
     Ok(found)
 }
 
@@ -103,18 +104,29 @@ fn take_last_seen(found: &mut [FoundUser<'_>], offline: OfflineUsers) {
     }
 }
 
-/// Asks for the remaining times.
-async fn ask_last_seen(backend: &dyn Backend, fresh: &Freshness, found: &mut [FoundUser<'_>]) {
+/// Asks for the remaining times. Only a cached answer does without them.
+async fn ask_last_seen(
+    backend: &dyn Backend,
+    fresh: &Freshness,
+    found: &mut [FoundUser<'_>],
+) -> Result<(), Error> {
     let lacking = Vec::from_iter(found.iter_mut().filter(|user| user.lacks_last_seen));
     let Some(newest) = lacking.iter().map(|user| user.revision).max() else {
-        return;
+        return Ok(());
     };
 
     let names = Vec::from_iter(lacking.iter().map(|user| user.user));
-    let times = backend.last_seen(&names, newest, fresh.is_cached()).await;
+    let wait = (!fresh.is_cached()).then(|| fresh.within());
+    let Some(times) = backend.last_seen(&names, newest, wait).await else {
+        let why = "last_seen is not known yet: the directory node loads its retained events, or \
+                   does not answer";
+        return Err(Error::new(ErrorCode::Unavailable, why));
+    };
+
     for (user, time) in lacking.into_iter().zip(times) {
         user.set_last_seen(time);
     }
+    Ok(())
 }
 
 impl<'a> FoundUser<'a> {

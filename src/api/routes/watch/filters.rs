@@ -1,7 +1,6 @@
 //! Warnings about filters of watches and webhooks that hide all events of a type.
 
 use super::TYPES;
-use crate::extract::unknown_names::UnknownNames;
 
 /// Filters of a watch or a webhook.
 pub(crate) struct Filters<'a> {
@@ -13,11 +12,12 @@ pub(crate) struct Filters<'a> {
 }
 
 impl Filters<'_> {
-    /// Adds a warning for each part of the request that can have no effect.
-    pub(crate) fn warn(&self, report: &UnknownNames) {
+    /// One warning for each part of the request that can have no effect.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
         if self.types.is_empty() && self.by_user && self.by_topic {
             let text = "only events of members have a user and a topic; name them in `types`";
-            report.add_warning(text.to_owned());
+            warnings.push(text.to_owned());
         }
 
         for kind in TYPES {
@@ -28,9 +28,10 @@ impl Filters<'_> {
                 "user" | "connection" | "meta" | "gateway" if self.by_topic => "topic",
                 _ => continue,
             };
-            report.add_warning(format!(
+            warnings.push(format!(
                 "`{kind}` has no {field}, so the filter hides all such events"
             ));
         }
+        warnings
     }
 }

@@ -41,6 +41,7 @@ pub(super) struct SentAccess {
     apps: Option<Apps>,
     rules: Arc<MessageRules>,
     member_rules: Arc<MemberRules>,
+    has_paused_webhooks: bool,
 }
 
 impl SentAccess {
@@ -55,13 +56,14 @@ impl SentAccess {
         // again never meets those of its predecessor.
         let has_apps = state.read().has_had_apps();
         let apps = has_apps.then(|| secrets.plain_apps());
-        let (revoked, keys, member_rules, rules) = {
+        let (revoked, keys, member_rules, rules, is_paused) = {
             let directory = state.read();
             (
                 directory.revoked_users(),
                 directory.api_keys(),
                 Arc::clone(directory.member_rules()),
                 Arc::clone(directory.message_rules()),
+                has_apps && directory.has_paused_webhooks(),
             )
         };
 
@@ -69,6 +71,10 @@ impl SentAccess {
         self.send_keys(keys, to).await?;
         self.send_member_rules(member_rules, to).await?;
         self.send_rules(rules, to).await?;
+        if is_paused != self.has_paused_webhooks {
+            to.send(WatchMessage::WebhooksPaused(is_paused)).await?;
+            self.has_paused_webhooks = is_paused;
+        }
         self.send_apps(apps, to).await?;
 
         self.has_begun = true;

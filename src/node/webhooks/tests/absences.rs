@@ -92,6 +92,15 @@ async fn what_is_recorded_never_passes_an_absence_that_waits() {
     source.rest();
     advance(GRACE + Duration::from_secs(1)).await;
     node.confirm();
+    assert!(
+        matches!(source.next().await, SourceItem::NeedsTick),
+        "the clock of a leader ends no grace"
+    );
+    let tick = Entry {
+        at_ms: clock::wall_ms() + clock::millis(GRACE),
+        commands: vec![Command::tick()],
+    };
+    node.apply(other + 1, &tick);
     assert_eq!(line(&mut source).await, (absence, "user.offline".into()));
     assert!(
         source.settled()

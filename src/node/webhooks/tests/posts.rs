@@ -179,8 +179,16 @@ impl WebhookNode {
             process: "test".into(),
         };
         for (id, registered) in self.node.lock().unwrap().directory.webhooks() {
-            self.senders
-                .spawn(shared.sender(id, registered, Duration::ZERO).run());
+            self.senders.spawn(
+                shared
+                    .sender(
+                        id,
+                        registered,
+                        Duration::ZERO,
+                        Arc::new(|| async {}.boxed()),
+                    )
+                    .run(),
+            );
         }
     }
 

@@ -36,7 +36,7 @@ pub(super) async fn serve(
     let started = Node::start(settings(args, spec, own)?, shutdown.stop.child_token()).await;
     let node = started.map_err(|error| match error {
         StartError::Listen(error) => listen_error(&error),
-        StartError::Raft(error) => failed(error),
+        other => failed(other),
     })?;
 
     let readiness = node.readiness();

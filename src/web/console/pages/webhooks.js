@@ -31,7 +31,7 @@ export function page({ signal }) {
     key: (/** @type {Webhook} */ row) => row.id,
     empty: 'There is no webhook.',
     columns: [
-      { title: 'Webhook', cell: (row) => row.id },
+      { title: 'Webhook', cell: (row) => (row.name ? [name(row.name), ` (${row.id})`] : row.id) },
       { title: 'State', narrow: 'bare', cell: state },
       { title: 'URL', kind: 'wide', cell: (row) => name(row.url) },
       { title: 'Delivered', kind: 'number', cell: (row) => number(row.delivered) },
@@ -82,9 +82,10 @@ export function page({ signal }) {
 
 /** @param {(secret: HTMLElement) => void} show */
 function create(show) {
+  const label = h('input', { id: 'name', name: 'name', autocomplete: 'off', spellcheck: 'false' });
   const url = h('input', { id: 'url', name: 'url', type: 'url', required: true, autocomplete: 'off' });
-  const kinds = Object.entries(KINDS).map(([label, value], at) =>
-    checkbox({ id: `kind-${at}`, name: 'types', value, checked: at === 0 }, label),
+  const kinds = Object.entries(KINDS).map(([kind, value], at) =>
+    checkbox({ id: `kind-${at}`, name: 'types', value, checked: at === 0 }, kind),
   );
   const prefix = h('input', { id: 'prefix', name: 'prefix', autocomplete: 'off', spellcheck: 'false' });
   const grace = h('input', { id: 'grace', name: 'grace', type: 'number', min: 0, max: 300, value: 0, required: true });
@@ -95,6 +96,7 @@ function create(show) {
     verb: 'Create',
     fields: [
       field('URL', url),
+      field('Name (optional)', label),
       h('fieldset', {}, h('legend', {}, 'Events'), kinds),
       field('User ids begin with (optional)', prefix),
       field('Seconds until a user counts as offline', grace, 'A user who returns earlier causes no event'),
@@ -106,7 +108,7 @@ function create(show) {
       }
 
       const filter = { types, prefix: form.get('prefix') || null, offline_after_ms: 1000 * Number(form.get('grace')) };
-      const made = await change('POST', 'v1/webhooks', { url: form.get('url'), ...filter });
+      const made = await change('POST', 'v1/webhooks', { name: form.get('name') || null, url: form.get('url'), ...filter });
       show(secret(`The secret that signs the requests of ${made.id}`, made.secret));
       return null;
     },
@@ -128,7 +130,10 @@ function remove(id) {
 }
 
 /** @param {Webhook} webhook */
-function state({ failing, ended, delivered, dead }) {
+function state({ failing, ended, paused, delivered, dead }) {
+  if (paused) {
+    return mark('warn', 'paused since the restore');
+  }
   if (failing === null && delivered === 0) {
     return dead === 0 ? 'nothing sent yet' : mark('bad', 'nothing accepted');
   }
