@@ -4,6 +4,7 @@
 pub mod age;
 pub mod agreement;
 pub mod availability;
+pub mod broadcasts;
 pub mod cache;
 pub mod calls;
 pub mod coverage;
@@ -38,6 +39,7 @@ pub mod topics;
 mod user;
 pub mod versioned;
 pub mod watch;
+pub mod webhooks;
 pub mod wgl;
 
 use crate::history::History;

@@ -360,8 +360,11 @@ impl Cluster {
             peers,
             snapshot_every: self.shape.snapshot_every,
             disk_reserve: 0,
-            retain_events: self.shape.retain_events,
-            retain_bytes: 64 << 20,
+            retention: node::RetentionSettings {
+                retain_events: Some(self.shape.retain_events),
+                retain_bytes: Some(64 << 20),
+                ..node::RetentionSettings::default()
+            },
             log_engine: LogEngine::Memory,
             ..node::Settings::default()
         }

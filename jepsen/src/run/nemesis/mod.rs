@@ -149,6 +149,7 @@ pub const FAULTS: &[Fault] = &[
     network::LEADER,
     network::GATEWAY_DIRECTORY,
     network::GATEWAYS,
+    network::INBOUND,
     network::LINK,
     pairs::GATEWAY,
     pairs::TO_GATEWAY,

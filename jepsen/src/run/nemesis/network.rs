@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 
 use super::{Fault, FaultError, Need, Start, choice, pairs};
+use crate::check::broadcasts::HELD_FRAMES;
 use crate::run::cluster::{BlockedLinks, Cluster, HarnessError, Host, PARTITIONS};
 
 const FAMILY: &str = PARTITIONS;
@@ -79,6 +80,13 @@ pub(super) const GATEWAYS: Fault = fault(
     |cluster, _| Box::pin(gateways(cluster)),
 );
 
+/// Frames that wait for a gateway.
+pub(super) const INBOUND: Fault = fault(
+    HELD_FRAMES,
+    "some gateways hear no other process, whose frames wait in TCP buffers until the healing",
+    |cluster, rng| Box::pin(inbound(cluster, rng)),
+);
+
 /// A link that is down.
 pub(super) const LINK: Fault = fault(
     "link-down",
@@ -105,6 +113,7 @@ async fn partition(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultE
         LEADER,
         GATEWAY_DIRECTORY,
         GATEWAYS,
+        INBOUND,
         LINK,
     ];
     let kinds = [whole.as_slice(), &pairs::PAIRS].concat();
@@ -248,6 +257,14 @@ async fn gateways(cluster: &mut Cluster) -> Result<Value, FaultError> {
         ));
     }
     cut(cluster, &deaf(&gateways, &gateways), &[])?;
+    Ok(json!(gateways))
+}
+
+async fn inbound(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
+    let gateways = choice::any(cluster.free_gateways(), rng)?;
+    let mut others = cluster.members();
+    others.extend(names(cluster.addresses().without_nodes()));
+    cut(cluster, &deaf(&gateways, &others), &gateways)?;
     Ok(json!(gateways))
 }
 

@@ -3,6 +3,7 @@
 
 mod append;
 pub(crate) mod available;
+mod broadcasts;
 mod cache;
 mod calls;
 pub mod definition;
@@ -28,6 +29,7 @@ mod upgrade;
 mod users;
 mod watch;
 mod watchers;
+mod webhooks;
 mod writers;
 
 use definition::Workload;
@@ -40,9 +42,11 @@ pub const WORKLOADS: &[Workload] = &[
     lease::LEASE,
     append::APPEND,
     watch::WATCH,
+    webhooks::WEBHOOKS,
     cache::CACHE,
     push::PUSH,
     reachable::REACHABLE,
+    broadcasts::BROADCASTS,
     resume::RESUME,
     calls::CALLS,
     streams::STREAMS,
