@@ -10,8 +10,6 @@ use rdkafka::types::RDKafkaRespErr::{
 
 use super::*;
 
-const BROKER: i32 = 1;
-
 /// Consumer groups of the two directions.
 const READERS: &str = "switchboard";
 const WRITERS: &str = "switchboard-changes-presence";
@@ -20,29 +18,13 @@ const WRITERS: &str = "switchboard-changes-presence";
 const BEYOND: i64 = 1_000;
 
 impl World {
-    fn reading(&self) -> KafkaSettings {
-        KafkaSettings {
-            topics: vec![self.named(TOPIC)],
-            ..self.settings()
-        }
-    }
-
-    fn writing(&self) -> KafkaSettings {
-        KafkaSettings {
-            changes_to: Some(self.named("presence")),
-            ..self.settings()
-        }
-    }
-
     fn group_client(&self, group: &str) -> BaseConsumer {
-        let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", self.brokers());
-        config.set("group.id", self.named(group)).create().unwrap()
+        self.client().set("group.id", group).create().unwrap()
     }
 
     fn committed(&self, group: &str, topic: &str) -> TopicPartitionList {
         let mut all = TopicPartitionList::new();
-        all.add_partition_range(&self.named(topic), 0, PARTITIONS - 1);
+        all.add_partition_range(topic, 0, PARTITIONS - 1);
         self.group_client(group)
             .committed_offsets(all, PATIENCE)
             .unwrap()
@@ -66,49 +48,11 @@ impl World {
         };
         poll(PATIENCE, is_committed).await.expect("a commit");
     }
-
-    /// Stores an order, which has to be the next push at this client of `ann`.
-    async fn round_trip(&self, client: &mut Socket, n: u64) {
-        self.produce(&["ann"], n..n + 1).await;
-        expect_orders(client, n..n + 1).await;
-    }
-
-    /// Stores a record without a receiver. Unlike a push, its dead letter shows each repetition.
-    async fn poison(&self, n: u64) {
-        let topic = self.named(TOPIC);
-        let payload = n.to_string();
-        let record = FutureRecord::<str, str>::to(&topic)
-            .partition(0)
-            .payload(&payload);
-        self.producer().send(record, PATIENCE).await.unwrap();
-    }
-
-    /// Numbers of all dead letters, as soon as `last` is among them.
-    async fn dead_until(&self, last: u64) -> Vec<u64> {
-        let stored =
-            async || Some(self.records("dead").await).filter(|all| all.contains(&json!(last)));
-        let letters = poll(PATIENCE, stored).await.expect("a dead letter");
-
-        let mut numbers: Vec<_> = letters.iter().filter_map(Value::as_u64).collect();
-        numbers.sort_unstable();
-        numbers
-    }
-}
-
-async fn ready(health: &Health) {
-    let ready = poll(PATIENCE, async || health.check().ok()).await;
-    assert!(ready.is_some(), "{:?}", health.check());
-}
-
-async fn unready(health: &Health, reason: &str) {
-    let has_reason = async || health.check().err().filter(|why| why.contains(reason));
-    let found = poll(PATIENCE, has_reason).await;
-    assert!(found.is_some(), "{reason}: {:?}", health.check());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_follow_soon_after_an_outage() {
-    let Some(world) = World::start().await else {
+    let Some(mut world) = World::start().await else {
         return;
     };
     let mut ann = world.connect("ann").await;
@@ -120,27 +64,29 @@ async fn records_follow_soon_after_an_outage() {
     ready(&health).await;
 
     // Errors queue up until the check of the brokers has timed out.
-    world.kafka.broker_down(BROKER).unwrap();
+    world.apache().kill().await;
     unready(&health, "topic orders").await;
-    world.kafka.broker_up(BROKER).unwrap();
+    world.apache().restart().await;
 
     world.round_trip(&mut ann, 1).await;
+    world.poison(0).await;
+    assert_eq!(world.dead_until(0).await, [0]);
     ready(&health).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_follow_soon_after_an_outage() {
-    let Some(world) = World::start().await else {
+    let Some(mut world) = World::start().await else {
         return;
     };
     let (_stop, _running, health) = world.observed_bridge(world.writing());
     ready(&health).await;
 
-    world.kafka.broker_down(BROKER).unwrap();
+    world.apache().kill().await;
     let _ann = world.connect("ann").await;
     // The bridge has given up its write, and tries to read its position.
     unready(&health, "Meta data fetch").await;
-    world.kafka.broker_up(BROKER).unwrap();
+    world.apache().restart().await;
 
     world.wait_for("ann").await;
     ready(&health).await;
@@ -148,28 +94,28 @@ async fn changes_follow_soon_after_an_outage() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bridge_without_changes_notices_an_outage() {
-    let Some(world) = World::start().await else {
+    let Some(mut world) = World::start().await else {
         return;
     };
     let (_stop, _running, health) = world.observed_bridge(world.writing());
     ready(&health).await;
 
-    world.kafka.broker_down(BROKER).unwrap();
+    world.apache().kill().await;
     unready(&health, "changes to presence").await;
-    world.kafka.broker_up(BROKER).unwrap();
+    world.apache().restart().await;
     ready(&health).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fatal_error_of_the_consumer_ends_the_bridge() {
-    let Some(world) = World::start().await else {
+    let Some(world) = World::with_mock().await else {
         return;
     };
     let (_stop, running, health) = world.observed_bridge(world.reading());
     ready(&health).await;
 
     world
-        .kafka
+        .mock()
         .request_errors(RDKafkaApiKey::Heartbeat, &[FENCED]);
     let ended = tokio::time::timeout(PATIENCE, running).await.unwrap();
     let error = ended.unwrap().unwrap_err();
@@ -178,12 +124,12 @@ async fn a_fatal_error_of_the_consumer_ends_the_bridge() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn producers_are_replaced_after_a_fatal_error() {
-    let Some(world) = World::start().await else {
+    let Some(world) = World::with_mock().await else {
         return;
     };
     world.poison(0).await;
     world
-        .kafka
+        .mock()
         .request_errors(RDKafkaApiKey::Produce, &[OUT_OF_SEQUENCE]);
     let (_stop, _running, health) = world.observed_bridge(KafkaSettings {
         topics: vec![TOPIC.into()],
@@ -193,7 +139,7 @@ async fn producers_are_replaced_after_a_fatal_error() {
     ready(&health).await;
 
     world
-        .kafka
+        .mock()
         .request_errors(RDKafkaApiKey::Produce, &[OUT_OF_SEQUENCE]);
     let _ann = world.connect("ann").await;
     world.wait_for("ann").await;
@@ -201,7 +147,7 @@ async fn producers_are_replaced_after_a_fatal_error() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_header_name_may_have_any_bytes() {
-    let Some(world) = World::start().await else {
+    let Some(world) = World::with_mock().await else {
         return;
     };
     let mut ann = world.connect("ann").await;
@@ -214,7 +160,7 @@ async fn a_header_name_may_have_any_bytes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bridge_whose_commits_fail_is_not_ready() {
-    let Some(world) = World::start().await else {
+    let Some(world) = World::with_mock().await else {
         return;
     };
     let mut ann = world.connect("ann").await;
@@ -222,13 +168,13 @@ async fn a_bridge_whose_commits_fail_is_not_ready() {
     ready(&health).await;
 
     world
-        .kafka
+        .mock()
         .request_errors(RDKafkaApiKey::OffsetCommit, &[FORBIDDEN; 1_000]);
     world.round_trip(&mut ann, 0).await;
     unready(&health, "commit").await;
 
     world
-        .kafka
+        .mock()
         .clear_request_errors(RDKafkaApiKey::OffsetCommit);
     world.expect_commit(READERS, 1).await;
     ready(&health).await;
@@ -251,7 +197,7 @@ async fn an_offset_beyond_the_end_repeats_no_record() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shortened_partition_goes_on_with_its_first_new_record() {
-    let Some(world) = World::start().await else {
+    let Some(world) = World::with_mock().await else {
         return;
     };
     world.poison(0).await;
@@ -259,7 +205,7 @@ async fn a_shortened_partition_goes_on_with_its_first_new_record() {
     world.expect_commit(READERS, 1).await;
 
     world
-        .kafka
+        .mock()
         .request_errors(RDKafkaApiKey::Fetch, &[OUT_OF_RANGE]);
     world.poison(1).await;
     world.expect_commit(READERS, 2).await;
@@ -281,7 +227,7 @@ async fn a_shortened_partition_goes_on_with_its_first_new_record() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_group_repeats_no_record_if_its_offsets_are_refused_once() {
-    let Some(world) = World::start().await else {
+    let Some(world) = World::with_mock().await else {
         return;
     };
     let mut ann = world.connect("ann").await;
@@ -290,7 +236,7 @@ async fn a_new_group_repeats_no_record_if_its_offsets_are_refused_once() {
     // The second request is that of the assignment.
     let answers = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR, FORBIDDEN];
     world
-        .kafka
+        .mock()
         .request_errors(RDKafkaApiKey::OffsetFetch, &answers);
     let (_stop, _running, health) = world.observed_bridge(KafkaSettings {
         from_start: false,

@@ -1,22 +1,24 @@
 //! Bridges between a cluster of real processes and Kafka.
 //!
-//! The brokers are the mock ones of librdkafka. Tests that need no faults use those at the
-//! addresses in `SWITCHBOARD_TEST_KAFKA` instead, if that is set, and leave their topics there.
+//! Each test has its own broker: Apache's, or the mock one of librdkafka if the test makes it
+//! answer wrongly.
 
 #![expect(clippy::unwrap_used, reason = "in a test, a panic is the verdict")]
 
+mod broker;
 mod faults;
 mod raw;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
-use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::message::{Header, OwnedHeaders, OwnedMessage};
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{DefaultProducerContext, FutureProducer, FutureRecord};
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
@@ -32,25 +34,39 @@ use switchboard_bridge::rules::{Format, Rules};
 use switchboard_bridge::{Bridge, Broker};
 use switchboard_test_kit::http::Client;
 use switchboard_test_kit::{Launch, Loopback, Process, Socket, SocketEvent, arguments, poll};
+use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+
+use broker::ApacheBroker;
 
 /// Limit of every wait. Only failing tests need all of it.
 const PATIENCE: Duration = Duration::from_secs(90);
 
 const TOPIC: &str = "orders";
 
+const TRIMMED: &str = r#"switchboard_bridge_messages_total{outcome="trimmed"}"#;
+
 /// Partitions of each topic.
 const PARTITIONS: i32 = 3;
 
-/// Directory node and gateway, with brokers.
+/// Runtime of all bridges. It outlives the test, because a consumer that is dropped waits for its
+/// brokers.
+static BRIDGES: LazyLock<Runtime> = LazyLock::new(|| {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(2).enable_all().build().unwrap()
+});
+
+type MockBroker = MockCluster<'static, DefaultProducerContext>;
+
+enum Kafka {
+    Apache(Box<ApacheBroker>),
+    Mock(MockBroker),
+}
+
+/// Directory node and gateway, with a broker.
 struct World {
-    /// Outlives the test, because a consumer that is dropped waits for its brokers.
-    kafka: &'static MockCluster<'static, DefaultProducerContext>,
-    /// Addresses of other brokers than the mock ones.
-    real_brokers: Option<String>,
-    /// Start of the names of topics and groups, which tests on real brokers must not share.
-    prefix: String,
+    kafka: Kafka,
     api: String,
     clients: String,
     _processes: [Process; 2],
@@ -59,21 +75,25 @@ struct World {
 }
 
 impl World {
-    /// Starts everything, with mock brokers; `None` if the program was not built.
+    /// Starts everything, with Apache's broker; `None` if a program is missing.
     async fn start() -> Option<Self> {
-        Self::start_with(None).await
+        let network = Loopback::reserve().unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let broker = ApacheBroker::start(folder.path(), &network.ip(200)).await?;
+        Self::start_with(Kafka::Apache(Box::new(broker)), network, folder).await
     }
 
-    async fn with_any_brokers() -> Option<Self> {
-        Self::start_with(
-            std::env::var("SWITCHBOARD_TEST_KAFKA")
-                .ok()
-                .filter(|brokers| !brokers.is_empty()),
-        )
-        .await
+    async fn with_mock() -> Option<Self> {
+        let broker = MockCluster::new(1).unwrap();
+        let network = Loopback::reserve().unwrap();
+        Self::start_with(Kafka::Mock(broker), network, tempfile::tempdir().unwrap()).await
     }
 
-    async fn start_with(real_brokers: Option<String>) -> Option<Self> {
+    async fn start_with(
+        kafka: Kafka,
+        network: Loopback,
+        folder: tempfile::TempDir,
+    ) -> Option<Self> {
         // Tests are in a folder beside the programs.
         let program = std::env::current_exe()
             .unwrap()
@@ -86,8 +106,6 @@ impl World {
             );
             return None;
         }
-        let network = Loopback::reserve().unwrap();
-        let folder = tempfile::tempdir().unwrap();
         let peer = format!("{}:{}", network.ip(1), arguments::PEER_PORT);
         let node = arguments::directory_node(
             1,
@@ -95,7 +113,9 @@ impl World {
             &folder.path().join("data"),
             &[(1, peer.clone())],
         );
-        let gateway = arguments::gateway("gw-1", &network.ip(101), &[peer]);
+        let mut gateway = arguments::gateway("gw-1", &network.ip(101), &[peer]);
+        // A client answers no ping while its test waits for the broker.
+        gateway.extend(["--ping", "5m"].map(str::to_owned));
         let start = async |arguments: Vec<String>, log: &str| {
             let program = program.clone();
             let log = folder.path().join(log);
@@ -107,17 +127,10 @@ impl World {
         let (gateway, ready) = start(gateway, "gateway.log").await;
         let api = format!("http://{}", ready["api"].as_str().unwrap());
         Client::default().wait_ready(&api, PATIENCE).await.unwrap();
-        let kafka = &*Box::leak(Box::new(MockCluster::new(1).unwrap()));
         let clients = ready["clients"].as_str().unwrap().to_owned();
-        let prefix = real_brokers
-            .as_ref()
-            .map(|_| format!("test-{:x}-", fastrand::u64(..)))
-            .unwrap_or_default();
         let _processes = [node, gateway];
         let world = Self {
             kafka,
-            real_brokers,
-            prefix,
             api,
             clients,
             _processes,
@@ -131,42 +144,60 @@ impl World {
     }
 
     fn brokers(&self) -> String {
-        self.real_brokers
-            .clone()
-            .unwrap_or_else(|| self.kafka.bootstrap_servers())
+        match &self.kafka {
+            Kafka::Apache(broker) => broker.address.clone(),
+            Kafka::Mock(broker) => broker.bootstrap_servers(),
+        }
     }
 
-    /// Name of a topic or a group at the brokers.
-    fn named(&self, name: &str) -> String {
-        format!("{}{name}", self.prefix)
+    fn mock(&self) -> &MockBroker {
+        let Kafka::Mock(broker) = &self.kafka else {
+            panic!("the broker is Apache's")
+        };
+        broker
     }
 
-    /// Creates a topic, and waits until its partitions answer.
-    async fn create(&self, topic: &str) {
-        let name = self.named(topic);
+    fn apache(&mut self) -> &mut ApacheBroker {
+        let Kafka::Apache(broker) = &mut self.kafka else {
+            panic!("the broker is the mock one")
+        };
+        broker
+    }
+
+    fn client(&self) -> ClientConfig {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", self.brokers());
-        if self.real_brokers.is_some() {
-            let admin: AdminClient<DefaultClientContext> = config.create().unwrap();
-            let topics = [NewTopic::new(&name, PARTITIONS, TopicReplication::Fixed(1))];
-            let options = AdminOptions::new().operation_timeout(Some(PATIENCE / 3));
-            admin
-                .create_topics(&topics, &options)
-                .await
-                .unwrap()
-                .remove(0)
-                .unwrap();
+        config
+    }
+
+    fn admin(&self) -> AdminClient<DefaultClientContext> {
+        self.client().create().unwrap()
+    }
+
+    async fn create(&self, topic: &str) {
+        self.create_with(topic, PARTITIONS, &[]).await;
+    }
+
+    /// Creates a topic, and waits until its partitions answer. The mock broker has no settings.
+    async fn create_with(&self, topic: &str, partitions: i32, settings: &[(&str, &str)]) {
+        if let Kafka::Mock(broker) = &self.kafka {
+            broker.create_topic(topic, partitions, 1).unwrap();
         } else {
-            self.kafka.create_topic(&name, PARTITIONS, 1).unwrap();
+            let mut new = NewTopic::new(topic, partitions, TopicReplication::Fixed(1));
+            new.config = settings.to_vec();
+            let options = AdminOptions::new().operation_timeout(Some(PATIENCE / 3));
+            let created = self.admin().create_topics(&[new], &options).await;
+            created.unwrap().remove(0).unwrap();
         }
-        let reader: BaseConsumer = config.create().unwrap();
+
+        let reader: BaseConsumer = self.client().create().unwrap();
         let answers = |partition| {
             reader
-                .fetch_watermarks(&name, partition, PATIENCE / 9)
+                .fetch_watermarks(topic, partition, PATIENCE / 9)
                 .is_ok()
         };
         poll(PATIENCE, async || {
-            (0..PARTITIONS).all(answers).then_some(())
+            (0..partitions).all(answers).then_some(())
         })
         .await
         .expect("the topic has leaders");
@@ -191,13 +222,27 @@ impl World {
         KafkaSettings {
             brokers: self.brokers(),
             topics: Vec::new(),
-            group: self.named("switchboard"),
+            group: "switchboard".into(),
             from_start: true,
-            dead_letters: Some(self.named("dead")),
+            dead_letters: Some("dead".into()),
             changes_to: None,
             properties: session
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 .to_vec(),
+        }
+    }
+
+    fn reading(&self) -> KafkaSettings {
+        KafkaSettings {
+            topics: vec![TOPIC.into()],
+            ..self.settings()
+        }
+    }
+
+    fn writing(&self) -> KafkaSettings {
+        KafkaSettings {
+            changes_to: Some("presence".into()),
+            ..self.settings()
         }
     }
 
@@ -251,13 +296,14 @@ impl World {
         let bridge = Bridge::new(client, rules, changes);
         let stop = CancellationToken::new();
         let health = bridge.health().clone();
-        let running = tokio::spawn(bridge.run(Broker::Kafka(settings), stop.clone()));
+        let running = BRIDGES.spawn(bridge.run(Broker::Kafka(settings), stop.clone()));
         (stop, running, health)
     }
 
     fn producer(&self) -> FutureProducer {
-        ClientConfig::new()
-            .set("bootstrap.servers", self.brokers())
+        let mut config = self.client();
+        config
+            .set("message.max.bytes", "20000000")
             .create()
             .unwrap()
     }
@@ -283,7 +329,6 @@ impl World {
     /// Stores an order of each user for each of these numbers.
     async fn produce(&self, users: &[&str], numbers: std::ops::Range<u64>) {
         let producer = self.producer();
-        let topic = self.named(TOPIC);
         for n in numbers {
             for user in users {
                 let headers = OwnedHeaders::new().insert(Header {
@@ -291,7 +336,7 @@ impl World {
                     value: Some(*user),
                 });
                 let payload = json!({ "n": n }).to_string();
-                let record = FutureRecord::to(&topic)
+                let record = FutureRecord::to(TOPIC)
                     .key(*user)
                     .payload(&payload)
                     .headers(headers);
@@ -300,27 +345,65 @@ impl World {
         }
     }
 
-    /// All records of a topic at the moment, in order for each partition.
+    /// Stores an order, which has to be the next push at this client of `ann`.
+    async fn round_trip(&self, client: &mut Socket, n: u64) {
+        self.produce(&["ann"], n..n + 1).await;
+        expect_orders(client, n..n + 1).await;
+    }
+
+    /// Stores a record without a receiver. Unlike a push, its dead letter shows each repetition.
+    async fn poison(&self, n: u64) {
+        let payload = n.to_string();
+        let record = FutureRecord::<str, str>::to(TOPIC)
+            .partition(0)
+            .payload(&payload);
+        self.producer().send(record, PATIENCE).await.unwrap();
+    }
+
+    /// Numbers of all dead letters, as soon as `last` is among them.
+    async fn dead_until(&self, last: u64) -> Vec<u64> {
+        let stored =
+            async || Some(self.records("dead").await).filter(|all| all.contains(&json!(last)));
+        let letters = poll(PATIENCE, stored).await.expect("a dead letter");
+
+        let mut numbers: Vec<_> = letters.iter().filter_map(Value::as_u64).collect();
+        numbers.sort_unstable();
+        numbers
+    }
+
+    /// Payloads of [`Self::raw_records`].
     async fn records(&self, topic: &str) -> Vec<Value> {
-        let mut config = ClientConfig::new();
+        let records = self.raw_records(topic).await;
+        let json =
+            |record: &OwnedMessage| serde_json::from_slice(record.payload().unwrap_or(b"null"));
+        records.iter().map(|record| json(record).unwrap()).collect()
+    }
+
+    /// All records of a topic at the moment, in order for each partition.
+    async fn raw_records(&self, topic: &str) -> Vec<OwnedMessage> {
+        let mut config = self.client();
         config
-            .set("bootstrap.servers", self.brokers())
-            .set("group.id", "test");
-        let consumer: BaseConsumer = config.set("enable.partition.eof", "true").create().unwrap();
-        let mut places = TopicPartitionList::new();
-        for partition in 0..PARTITIONS {
-            places.add_partition(&self.named(topic), partition);
-        }
-        places.set_all_offsets(Offset::Beginning).unwrap();
-        consumer.assign(&places).unwrap();
+            .set("group.id", "test")
+            .set("enable.partition.eof", "true");
+        let consumer: BaseConsumer = config.create().unwrap();
+        let topic = topic.to_owned();
+
         let read = move || {
+            let metadata = consumer.fetch_metadata(Some(&topic), PATIENCE).unwrap();
+            let mut unread = BTreeSet::new();
+            let mut places = TopicPartitionList::new();
+            for partition in metadata.topics()[0].partitions() {
+                unread.insert(partition.id());
+                places.add_partition(&topic, partition.id());
+            }
+            places.set_all_offsets(Offset::Beginning).unwrap();
+            consumer.assign(&places).unwrap();
+
             let mut records = Vec::new();
-            let mut ends = 0;
-            while ends < PARTITIONS {
+            while !unread.is_empty() {
                 match consumer.poll(PATIENCE).expect("an event in time") {
-                    Ok(record) => records
-                        .push(serde_json::from_slice(record.payload().unwrap_or(b"null")).unwrap()),
-                    Err(KafkaError::PartitionEOF(_)) => ends += 1,
+                    Ok(record) => records.push(record.detach()),
+                    Err(KafkaError::PartitionEOF(partition)) => drop(unread.remove(&partition)),
                     Err(error) => panic!("{error}"),
                 }
             }
@@ -352,6 +435,17 @@ fn launch(program: PathBuf, arguments: Vec<String>, log: PathBuf) -> Launch {
     }
 }
 
+async fn ready(health: &Health) {
+    let ready = poll(PATIENCE, async || health.check().ok()).await;
+    assert!(ready.is_some(), "{:?}", health.check());
+}
+
+async fn unready(health: &Health, reason: &str) {
+    let has_reason = async || health.check().err().filter(|why| why.contains(reason));
+    let found = poll(PATIENCE, has_reason).await;
+    assert!(found.is_some(), "{reason}: {:?}", health.check());
+}
+
 async fn expect_orders(client: &mut Socket, numbers: std::ops::Range<u64>) {
     for n in numbers {
         let event = tokio::time::timeout(PATIENCE, client.event())
@@ -370,17 +464,16 @@ async fn expect_orders(client: &mut Socket, numbers: std::ops::Range<u64>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_reach_users_once_and_in_order_although_bridges_come_and_go() {
-    let Some(world) = World::with_any_brokers().await else {
+    let Some(world) = World::start().await else {
         return;
     };
-    let topic = world.named(TOPIC);
     let [mut ann, mut bob] = [world.connect("ann").await, world.connect("bob").await];
     let settings = KafkaSettings {
-        topics: vec![world.named(TOPIC)],
+        topics: vec![TOPIC.into()],
         ..world.settings()
     };
     world.produce(&["ann", "bob"], 0..100).await;
-    let poison = FutureRecord::<str, str>::to(&topic).payload("\"poison\"");
+    let poison = FutureRecord::<str, str>::to(TOPIC).payload("\"poison\"");
     let producer = world.producer();
     producer.send(poison, PATIENCE).await.unwrap();
     let (_, running) = world.bridge(settings.clone());
@@ -412,11 +505,11 @@ async fn records_reach_users_once_and_in_order_although_bridges_come_and_go() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_has_every_change_in_order_although_bridges_come_and_go() {
-    let Some(world) = World::with_any_brokers().await else {
+    let Some(world) = World::start().await else {
         return;
     };
     let settings = KafkaSettings {
-        changes_to: Some(world.named("presence")),
+        changes_to: Some("presence".into()),
         ..world.settings()
     };
     let (_, mut running) = world.bridge(settings.clone());
@@ -472,12 +565,12 @@ async fn a_topic_has_every_change_in_order_although_bridges_come_and_go() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitions_without_a_record_lose_nothing_over_a_restart() {
-    let Some(world) = World::with_any_brokers().await else {
+    let Some(world) = World::start().await else {
         return;
     };
     let mut ann = world.connect("ann").await;
     let settings = KafkaSettings {
-        topics: vec![world.named(TOPIC)],
+        topics: vec![TOPIC.into()],
         from_start: false,
         ..world.settings()
     };
@@ -495,14 +588,14 @@ async fn partitions_without_a_record_lose_nothing_over_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pattern_reads_present_and_later_topics_but_no_dead_letters() {
-    let Some(world) = World::with_any_brokers().await else {
+    let Some(world) = World::start().await else {
         return;
     };
     let mut ann = world.connect("ann").await;
     let producer = world.producer();
     world.produce(&["ann"], 100..105).await;
     // The pattern matches the topic of dead letters, too.
-    let topics = vec![format!("^{}x?.*d.*", world.prefix)];
+    let topics = vec![String::from("^x?.*d.*")];
     let (_stop, _running, health) = world.observed_bridge(KafkaSettings {
         topics,
         from_start: false,
@@ -515,7 +608,6 @@ async fn a_pattern_reads_present_and_later_topics_but_no_dead_letters() {
     expect_orders(&mut ann, 0..5).await;
 
     let send = async |topic: &str, n: u64| {
-        let topic = world.named(topic);
         let payload = json!({ "n": n }).to_string();
         let headers = OwnedHeaders::new().insert(Header {
             key: "user",
@@ -523,7 +615,7 @@ async fn a_pattern_reads_present_and_later_topics_but_no_dead_letters() {
         });
         producer
             .send(
-                FutureRecord::<str, str>::to(&topic)
+                FutureRecord::<str, str>::to(topic)
                     .payload(&payload)
                     .headers(headers),
                 PATIENCE,
@@ -543,10 +635,10 @@ async fn a_pattern_reads_present_and_later_topics_but_no_dead_letters() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bridge_whose_pattern_matches_nothing_says_so() {
-    let Some(world) = World::with_any_brokers().await else {
+    let Some(world) = World::start().await else {
         return;
     };
-    let topics = vec![format!("^{}refund.*", world.prefix)];
+    let topics = vec![String::from("^refund.*")];
     let (_stop, _running, health) = world.observed_bridge(KafkaSettings {
         topics,
         ..world.settings()
@@ -568,12 +660,12 @@ async fn a_bridge_whose_pattern_matches_nothing_says_so() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bridge_that_its_group_refuses_is_not_ready() {
-    let Some(world) = World::start().await else {
+    let Some(world) = World::with_mock().await else {
         return;
     };
     let refusals = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED; 100];
     world
-        .kafka
+        .mock()
         .request_errors(RDKafkaApiKey::JoinGroup, &refusals);
     let (_stop, _running, health) = world.observed_bridge(KafkaSettings {
         topics: vec![TOPIC.into()],
@@ -591,33 +683,8 @@ async fn a_bridge_that_its_group_refuses_is_not_ready() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_record_that_is_too_large_for_a_dead_letter_leaves_its_origin() {
-    let Some(world) = World::start().await else {
-        return;
-    };
-    let mut config = ClientConfig::new();
-    config
-        .set("bootstrap.servers", world.kafka.bootstrap_servers())
-        .set("message.max.bytes", "4000000");
-    let (producer, large): (FutureProducer, _) = (config.create().unwrap(), "x".repeat(2 << 20));
-    producer
-        .send(
-            FutureRecord::to(TOPIC).key("room").payload(&large),
-            PATIENCE,
-        )
-        .await
-        .unwrap();
-    let (_stop, _running) = world.bridge(KafkaSettings {
-        topics: vec![TOPIC.into()],
-        ..world.settings()
-    });
-    let dead = async || Some(world.records("dead").await).filter(|dead| !dead.is_empty());
-    assert_eq!(poll(PATIENCE, dead).await.unwrap(), [Value::Null]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitions_that_were_paused_are_read_when_they_come_back() {
-    let Some(world) = World::start().await else {
+    let Some(world) = World::with_mock().await else {
         return;
     };
     let producer = world.producer();
@@ -632,7 +699,7 @@ async fn partitions_that_were_paused_are_read_when_they_come_back() {
     });
     futures_util::future::try_join_all(poison).await.unwrap();
     world
-        .kafka
+        .mock()
         .topic_error(
             "dead",
             RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED,
@@ -662,15 +729,11 @@ async fn partitions_that_were_paused_are_read_when_they_come_back() {
     .await
     .unwrap();
 
-    let (stop, running, second) = world.observed_bridge(KafkaSettings {
-        dead_letters: None,
-        ..settings
-    });
-    poll(PATIENCE, async || second.check().ok())
-        .await
-        .expect("the second bridge has partitions");
+    let (stop, running, second) = world.observed_bridge(settings);
+    // The second bridge has partitions.
+    unready(&second, "can't be stored").await;
     world
-        .kafka
+        .mock()
         .topic_error("dead", RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR)
         .unwrap();
     poll(PATIENCE, async || first.check().ok())
@@ -703,16 +766,15 @@ fn metric(series: &str) -> f64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_of_goim_reach_clients() {
-    let Some(world) = World::with_any_brokers().await else {
+    let Some(world) = World::start().await else {
         return;
     };
-    let topic = world.named(TOPIC);
     let mut ann = world.connect("ann").await;
     // A broadcast with the operation 7 and the message `hi`.
-    let record = FutureRecord::<str, [u8]>::to(&topic).payload(b"\x08\x02\x10\x07\x3a\x02hi");
+    let record = FutureRecord::<str, [u8]>::to(TOPIC).payload(b"\x08\x02\x10\x07\x3a\x02hi");
     world.producer().send(record, PATIENCE).await.unwrap();
     let settings = KafkaSettings {
-        topics: vec![world.named(TOPIC)],
+        topics: vec![TOPIC.into()],
         ..world.settings()
     };
     let _bridge = world.bridge_with(
@@ -734,13 +796,12 @@ async fn records_of_goim_reach_clients() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_that_kafka_deletes_unread_are_counted() {
-    const TRIMMED: &str = r#"switchboard_bridge_messages_total{outcome="trimmed"}"#;
-    let Some(world) = World::start().await else {
+    let Some(world) = World::with_mock().await else {
         return;
     };
     let (reader, mut ann): (BaseConsumer, _) = (
         ClientConfig::new()
-            .set("bootstrap.servers", world.kafka.bootstrap_servers())
+            .set("bootstrap.servers", world.brokers())
             .create()
             .unwrap(),
         world.connect("ann").await,
@@ -778,10 +839,10 @@ async fn records_that_kafka_deletes_unread_are_counted() {
     );
 
     let refusals = vec![RDKafkaRespErr::RD_KAFKA_RESP_ERR_REQUEST_TIMED_OUT; 100_000];
-    world.kafka.request_errors(RDKafkaApiKey::Fetch, &refusals);
+    world.mock().request_errors(RDKafkaApiKey::Fetch, &refusals);
     world.overflow(TOPIC, 15).await;
     lost += offsets().0 - position;
-    world.kafka.clear_request_errors(RDKafkaApiKey::Fetch);
+    world.mock().clear_request_errors(RDKafkaApiKey::Fetch);
     read_all().await;
     let counted = poll(PATIENCE, async || {
         (metric(TRIMMED) == lost as f64).then_some(())
@@ -797,12 +858,12 @@ async fn records_that_kafka_deletes_unread_are_counted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_without_an_outcome_are_the_lag() {
     const LAG: &str = r#"switchboard_bridge_lag{source="late"}"#;
-    let Some(world) = World::start().await else {
+    let Some(world) = World::with_mock().await else {
         return;
     };
-    world.kafka.create_topic("late", 1, 1).unwrap();
+    world.mock().create_topic("late", 1, 1).unwrap();
     world
-        .kafka
+        .mock()
         .topic_error(
             "dead",
             RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED,
@@ -832,7 +893,7 @@ async fn records_without_an_outcome_are_the_lag() {
         .await
         .expect("the dead letters wait");
     world
-        .kafka
+        .mock()
         .topic_error("dead", RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR)
         .unwrap();
     poll(PATIENCE, async || (metric(LAG) == 0.0).then_some(()))
@@ -842,17 +903,19 @@ async fn records_without_an_outcome_are_the_lag() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_of_changes_whose_position_is_lost_gets_a_gap() {
-    let Some(world) = World::with_any_brokers().await else {
+    let Some(world) = World::start().await else {
         return;
     };
-    let topic = world.named("presence");
     world
         .producer()
-        .send(FutureRecord::<str, str>::to(&topic).payload("{}"), PATIENCE)
+        .send(
+            FutureRecord::<str, str>::to("presence").payload("{}"),
+            PATIENCE,
+        )
         .await
         .unwrap();
     let _bridge = world.bridge(KafkaSettings {
-        changes_to: Some(world.named("presence")),
+        changes_to: Some("presence".into()),
         ..world.settings()
     });
     let gap = async || {
@@ -871,7 +934,7 @@ async fn a_topic_of_changes_whose_position_is_lost_gets_a_gap() {
 #[cfg(not(feature = "kafka-zstd"))]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_with_zstandard_stop_a_bridge_that_cannot_read_them() {
-    let Some(world) = World::start().await else {
+    let Some(world) = World::with_mock().await else {
         return;
     };
     let zstandard = 4;
