@@ -20,6 +20,9 @@ pub(crate) struct Rights {
     keys: KeyUse,
     /// Key of the request, if there is one and keys are not ignored.
     key: Option<InApp<KeyDetails>>,
+    /// Unique id of the cluster, if the process knows it and the caller lacks no key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster_id: Option<String>,
 }
 
 /// Use of keys in the answering process.
@@ -64,5 +67,11 @@ async fn rights(State(api): State<Api>, headers: HeaderMap) -> Result<Response, 
         KeyPolicy::Required => KeyUse::Required,
     };
     let key = key.map(|key| keys::details(&key));
-    Ok(answer::json(StatusCode::OK, &Rights { keys, key }))
+    let is_admitted = key.is_some() || !matches!(policy, KeyPolicy::Required);
+    let rights = Rights {
+        keys,
+        key,
+        cluster_id: api.backend.info().cluster_id.filter(|_| is_admitted),
+    };
+    Ok(answer::json(StatusCode::OK, &rights))
 }

@@ -552,6 +552,7 @@ export interface components {
             reason?: string;
         };
         Rights: {
+            cluster_id?: string;
             key: components["schemas"]["KeyDetails"] | null;
             keys: components["schemas"]["KeyUse"];
         };
