@@ -43,7 +43,7 @@ mod router;
 mod routes;
 mod rule;
 mod session_stream;
-mod spelling;
+pub mod spelling;
 pub mod telemetry;
 #[cfg(any(test, feature = "testing"))]
 #[cfg_attr(

@@ -24,7 +24,7 @@ pub(super) fn unknown(kind: &str, name: &str, known: &[&str]) -> String {
 
 /// Known name of which `name` is a near miss: in another case, without its unit, or with a typing
 /// error. A longer name such as `event_id` is none, because callers add such fields on purpose.
-pub(super) fn nearest<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
+pub fn nearest<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
     let letters = |name: &str| start_of(name).replace(['_', '-'], "").to_ascii_lowercase();
     let name = letters(name);
 

@@ -49,11 +49,13 @@ pub(crate) fn socket_io(mut bytes: &[u8]) -> Result<Value, SocketIoError> {
         _ => return Err(SocketIoError::NoEvent),
     };
 
+    // The emitter writes an empty list for a packet without rooms, or without exceptions.
+    let listed = |name: &str| Some(&options[name]).filter(|list| **list != json!([]));
     Ok(json!({
         "event": event,
         "data": data,
-        "rooms": options["rooms"],
-        "except": options["except"],
+        "rooms": listed("rooms"),
+        "except": listed("except"),
         "namespace": packet["nsp"],
     }))
 }

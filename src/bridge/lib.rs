@@ -20,6 +20,7 @@ pub mod health;
 pub mod kafka;
 pub mod listener;
 pub mod message;
+mod narrowing;
 pub mod receiver;
 pub mod redis;
 pub mod rules;

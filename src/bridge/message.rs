@@ -1,7 +1,7 @@
 //! Messages of a broker, and the parts of them that name a receiver or become a push.
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -74,17 +74,45 @@ impl Message {
     }
 
     /// Value at a path of field names, separated by dots.
-    fn field(&self, path: &str) -> Option<Part> {
-        match &self.content {
-            Content::Payload(bytes) => within(&text_of(bytes)?, path).map(Part::Json),
+    fn field(&self, path: &str) -> Result<Option<Part>, Malformed> {
+        let (bytes, path) = match &self.content {
+            Content::Payload(bytes) => (Some(&**bytes), path),
             Content::Fields(_) => {
                 if let Some(value) = self.named(path) {
-                    return Some(Part::of_bytes(value));
+                    return Ok(Some(Part::of_bytes(value)));
                 }
-                let (first, rest) = path.split_once('.')?;
-                within(&text_of(self.named(first)?)?, rest).map(Part::Json)
+                let (first, rest) = path.split_once('.').unwrap_or((path, ""));
+                (self.named(first), rest)
             }
+        };
+        let Some(bytes) = bytes else {
+            return Ok(None);
+        };
+
+        match text_of(bytes) {
+            Some(text) => Ok(within(&text, path)?.map(Part::Json)),
+            None if begins_object(bytes) => Err(Malformed),
+            None => Ok(None),
         }
+    }
+
+    /// Fields of the object at a path, or with `None` of the message itself.
+    pub(crate) fn fields_in(&self, path: Option<&str>) -> Vec<(String, Part)> {
+        let object = match (path, &self.content) {
+            (Some(path), _) => self.field(path).ok().flatten(),
+            (None, Content::Payload(_)) => Some(self.whole()),
+            (None, Content::Fields(fields)) => {
+                let field =
+                    |(name, bytes): &(String, Vec<u8>)| (name.clone(), Part::of_bytes(bytes));
+                return fields.iter().map(field).collect();
+            }
+        };
+
+        let json = unquoted(object.as_ref().map_or("", Part::text));
+        let fields: BTreeMap<String, Box<RawValue>> =
+            serde_json::from_str(&json).unwrap_or_default();
+        let field = |(name, value)| (name, Part::Json(value));
+        fields.into_iter().map(field).collect()
     }
 }
 
@@ -132,20 +160,36 @@ fn text_of(bytes: &[u8]) -> Option<Cow<'_, str>> {
     decode_text(bytes).ok()
 }
 
+/// Text that begins like a JSON object and is none, so its fields are unknown.
+struct Malformed;
+
+fn begins_object(bytes: &[u8]) -> bool {
+    bytes.trim_ascii_start().starts_with(b"{")
+}
+
 /// Value at a path in a JSON object. A name may itself contain dots.
-fn within(json: &str, path: &str) -> Option<Box<RawValue>> {
-    let fields: HashMap<String, &RawValue> = serde_json::from_str(json).ok()?;
+fn within(json: &str, path: &str) -> Result<Option<Box<RawValue>>, Malformed> {
+    let fields: HashMap<String, &RawValue> = match serde_json::from_str(json) {
+        Ok(fields) => fields,
+        Err(_) if begins_object(json.as_bytes()) => return Err(Malformed),
+        Err(_) => return Ok(None),
+    };
     if let Some(value) = fields.get(path) {
-        return Some((*value).to_owned());
+        return Ok(Some((*value).to_owned()));
     }
 
-    let (first, rest) = path.split_once('.')?;
-    let inner = fields.get(first)?.get();
-    // Some publishers put JSON into a string.
-    match serde_json::from_str::<String>(inner) {
-        Ok(text) => within(&text, rest),
-        Err(_) => within(inner, rest),
+    let Some((first, rest)) = path.split_once('.') else {
+        return Ok(None);
+    };
+    match fields.get(first) {
+        Some(inner) => within(&unquoted(inner.get()), rest),
+        None => Ok(None),
     }
+}
+
+/// Content of a JSON string, or any other JSON as it is. Some publishers put JSON into a string.
+fn unquoted(json: &str) -> Cow<'_, str> {
+    serde_json::from_str(json).map_or(Cow::Borrowed(json), Cow::Owned)
 }
 
 /// Part of a message.
@@ -170,15 +214,34 @@ impl Part {
         }
     }
 
-    /// Items of a JSON array, or the part itself.
-    fn items(self) -> Vec<Self> {
-        let json = match &self {
+    /// Text of the part; empty for binary data.
+    fn text(&self) -> &str {
+        match self {
             Self::Json(json) => json.get(),
             Self::Text(text) => text,
             Self::Binary(_) => "",
-        };
+        }
+    }
 
-        match serde_json::from_str::<Vec<Box<RawValue>>>(json) {
+    pub(crate) fn is_null(&self) -> bool {
+        matches!(self, Self::Json(json) if json.get() == "null")
+    }
+
+    pub(crate) fn is_list(&self) -> bool {
+        serde_json::from_str::<Vec<&RawValue>>(self.text()).is_ok()
+    }
+
+    /// Names in a JSON array, each once, or the name that the part is.
+    fn names(self, selector: &Selector) -> Result<BTreeSet<String>, NameError> {
+        let items = self.items().into_iter();
+        items
+            .filter_map(|item| item.name(selector).transpose())
+            .collect()
+    }
+
+    /// Items of a JSON array, or the part itself.
+    fn items(self) -> Vec<Self> {
+        match serde_json::from_str::<Vec<Box<RawValue>>>(self.text()) {
             Ok(items) => items.into_iter().map(Self::Json).collect(),
             Err(_) => vec![self],
         }
@@ -216,6 +279,15 @@ pub enum NameError {
     /// The value is binary data.
     #[error("{0} is no text; a binary number of 4 or 8 bytes is key:integer")]
     Binary(Selector),
+    /// The value is an empty text.
+    #[error("{0} is empty")]
+    Empty(Selector),
+    /// The value is a list without a name.
+    #[error("{0} is an empty list")]
+    EmptyList(Selector),
+    /// The message is malformed JSON, or its key has no size of an integer.
+    #[error("{0} can't be read, because the message is malformed")]
+    Unreadable(Selector),
 }
 
 /// Place of a value in a message.
@@ -283,26 +355,30 @@ impl fmt::Display for Selector {
 
 impl Selector {
     /// Selected part, if the message has it.
-    pub fn part(&self, message: &Message) -> Option<Part> {
-        match self {
-            Self::Key | Self::Header(_) => self.bytes(message).map(Part::of_bytes),
-            Self::IntegerKey => {
-                let key = message.key.as_deref()?;
-                let number = match key.try_into() {
-                    Ok(bytes) => i64::from_be_bytes(bytes),
-                    Err(_) => i32::from_be_bytes(key.try_into().ok()?).into(),
-                };
-                Some(Part::Text(number.to_string()))
-            }
+    ///
+    /// # Errors
+    /// When the message is malformed, and so may have the part.
+    pub fn part(&self, message: &Message) -> Result<Option<Part>, NameError> {
+        let part = match self {
+            Self::Key | Self::Header(_) => Ok(self.bytes(message).map(Part::of_bytes)),
+            Self::IntegerKey => message.key.as_deref().map(integer).transpose(),
             Self::Field(path) => message.field(path),
             Self::Channel(before, after) => {
-                let name = message
-                    .channel
-                    .strip_prefix(before.as_str())?
-                    .strip_suffix(after.as_str())?;
-                Some(Part::Text(name.to_owned()))
+                let rest = message.channel.strip_prefix(before.as_str());
+                let name = rest.and_then(|rest| rest.strip_suffix(after.as_str()));
+                Ok(name.map(|name| Part::Text(name.to_owned())))
             }
-        }
+        };
+        part.map_err(|Malformed| NameError::Unreadable(self.clone()))
+    }
+
+    /// Whether the selected part is the field at this path, or lies inside it.
+    pub(crate) fn reads(&self, path: &str) -> bool {
+        let Self::Field(own) = self else {
+            return false;
+        };
+        own.strip_prefix(path)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
     }
 
     /// Selected bytes as the broker has them, if the part is not inside JSON.
@@ -325,19 +401,52 @@ impl Selector {
     /// # Errors
     /// When a value can't be a name.
     pub fn names(&self, message: &Message) -> Result<BTreeSet<String>, NameError> {
-        let items = self.part(message).into_iter().flat_map(Part::items);
-        items
-            .filter_map(|item| item.name(self).transpose())
-            .collect()
+        match self.part(message)? {
+            Some(part) => part.names(self),
+            None => Ok(BTreeSet::new()),
+        }
     }
 
-    /// Selected name of a user, topic or event; `None` if the message has none.
+    /// Selected receivers: at least one, or `None` if the part is missing or null.
+    ///
+    /// # Errors
+    /// When a value can't be a name, or the part names nobody.
+    pub fn receivers(&self, message: &Message) -> Result<Option<BTreeSet<String>>, NameError> {
+        let Some(part) = self.part(message)?.filter(|part| !part.is_null()) else {
+            return Ok(None);
+        };
+
+        let empty = if part.is_list() {
+            NameError::EmptyList
+        } else {
+            NameError::Empty
+        };
+        let names = part.names(self)?;
+        if names.is_empty() {
+            return Err(empty(self.clone()));
+        }
+        Ok(Some(names))
+    }
+
+    /// Selected name of an event; `None` if the message has none that can be read.
     ///
     /// # Errors
     /// When the value can't be a name.
     pub fn name(&self, message: &Message) -> Result<Option<String>, NameError> {
-        self.part(message).map_or(Ok(None), |part| part.name(self))
+        match self.part(message) {
+            Ok(Some(part)) => part.name(self),
+            Ok(None) | Err(_) => Ok(None),
+        }
     }
+}
+
+/// Big-endian integer of 4 or 8 bytes.
+fn integer(key: &[u8]) -> Result<Part, Malformed> {
+    let number = match key.try_into() {
+        Ok(bytes) => i64::from_be_bytes(bytes),
+        Err(_) => i32::from_be_bytes(key.try_into().map_err(|_| Malformed)?).into(),
+    };
+    Ok(Part::Text(number.to_string()))
 }
 
 #[cfg(test)]

@@ -1,26 +1,30 @@
 //! Rules that make a push of a message: its receiver, event, payload and options.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
-use switchboard_api::pusher::names::connection_of;
 use switchboard_client::apis::encoded;
 use switchboard_client::gathering::Waits;
-use switchboard_directory::ConnectionId;
 use switchboard_wire::http::PushBody;
 use switchboard_wire::http::hex;
 use switchboard_wire::peer::Ack;
 
 use crate::formats::{self, GoimError, SocketIoError};
 use crate::message::{Content, Message, NameError, Part, Selector};
+use crate::narrowing::{self, NarrowingError};
 use crate::receiver::{Destination, Receiver, Requests};
 
 /// Maximum receivers of one message.
 const RECEIVERS_MAX: usize = 10_000;
+
+/// Maximum length of the path of a push, in bytes. Every valid name fits. Servers and proxies
+/// answer a much longer one in ways that look like an outage.
+const PATH_BYTES_MAX: usize = 2048;
 
 /// Reason why a message makes no push.
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +37,10 @@ pub(crate) enum MessageError {
     Goim(#[from] GoimError),
     #[error(transparent)]
     Name(#[from] NameError),
+    #[error(transparent)]
+    Narrowing(#[from] NarrowingError),
+    #[error("the name of a receiver is too long")]
+    LongName,
     #[error("it names no receiver in {}", selectors.join(" or "))]
     NoReceiver { selectors: Vec<String> },
     #[error("it names {0} receivers, and may name {RECEIVERS_MAX}")]
@@ -145,6 +153,9 @@ impl Rules {
         if destinations.len() > RECEIVERS_MAX {
             return Err(MessageError::TooManyReceivers(destinations.len()));
         }
+        if destinations.iter().any(|to| to.path.len() > PATH_BYTES_MAX) {
+            return Err(MessageError::LongName);
+        }
 
         // A key has at most 128 bytes, and names of channels can be longer.
         let key = format!("bridge-{}", hex(&Sha256::digest(&message.identity)[..16]));
@@ -174,28 +185,43 @@ impl Rules {
     }
 
     fn requests(&self, message: &Message) -> Result<Requests, MessageError> {
+        let destinations = self.destinations(message)?;
+
+        // Without this selector, all fields are the payload, which means nothing to the bridge.
+        if let Some(Selector::Field(data)) = &self.data {
+            let receivers = self.users.iter().chain(&self.topics);
+            let others = [&self.event, &self.data, &self.except];
+            let selectors: Vec<_> = receivers.chain(others.into_iter().flatten()).collect();
+            narrowing::check_envelope(message, data, &selectors, &destinations[0].receiver)?;
+        }
+
         Ok(Requests {
-            destinations: self.destinations(message)?,
+            destinations,
             body: self.body(message)?,
         })
     }
 
+    /// Destinations of a message: at least one.
     fn destinations(&self, message: &Message) -> Result<Vec<Destination>, MessageError> {
-        let user: fn(_) -> Receiver = Receiver::User;
-        let kinds = [
-            (&self.users, "users", user),
-            (&self.topics, "topics", Receiver::Topic),
-        ];
-        for (selectors, route, receiver) in kinds {
-            for selector in selectors {
-                let names = selector.names(message)?;
-                let destination = |name: &String| Destination {
-                    receiver: receiver(name.as_str().into()),
-                    path: format!("/v1/{route}/{}/push", encoded(name)),
-                };
-                if !names.is_empty() {
-                    return Ok(names.iter().map(destination).collect());
+        // A message whose user is lost may name that user elsewhere, but must not go to a topic.
+        let mut lost_user = None;
+        for selector in &self.users {
+            match selector.receivers(message) {
+                Ok(Some(users)) => return Ok(destinations("users", Receiver::User, users)),
+                Ok(None) => {}
+                Err(error @ (NameError::Empty(_) | NameError::Unreadable(_))) => {
+                    lost_user.get_or_insert(error);
                 }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        if let Some(error) = lost_user {
+            return Err(error.into());
+        }
+
+        for selector in &self.topics {
+            if let Some(topics) = selector.receivers(message)? {
+                return Ok(destinations("topics", Receiver::Topic, topics));
             }
         }
 
@@ -214,23 +240,12 @@ impl Rules {
             .as_ref()
             .map_or(Ok(None), |selector| selector.name(message))?;
 
-        let except = self
-            .except
-            .as_ref()
-            .map_or(Ok(BTreeSet::new()), |selector| selector.names(message))?;
-        // Other ids are those of another server's clients.
-        let connection = |id: &String| {
-            id.parse::<ConnectionId>()
-                .ok()
-                .or_else(|| connection_of(id).ok()?)
+        let except = match &self.except {
+            Some(selector) => narrowing::excepted(selector, message)?,
+            None => Vec::new(),
         };
-        let except = except
-            .iter()
-            .filter_map(connection)
-            .map(|id| id.to_string())
-            .collect();
 
-        let (data, data_b64) = match self.payload(message) {
+        let (data, data_b64) = match self.payload(message)? {
             Payload::Json(json) => (Some(json), None),
             Payload::Base64(text) => (None, Some(text)),
         };
@@ -250,7 +265,7 @@ impl Rules {
         Ok(serde_json::to_vec(&body).expect("a push has a JSON form"))
     }
 
-    fn payload(&self, message: &Message) -> Payload {
+    fn payload(&self, message: &Message) -> Result<Payload, NameError> {
         let bytes = match (&self.data, &message.content) {
             (Some(selector), _) => selector.bytes(message),
             (None, Content::Payload(bytes)) => Some(&**bytes),
@@ -262,34 +277,46 @@ impl Rules {
         // These formats take the bytes as the broker has them.
         if let Some(bytes) = bytes {
             if self.format == Format::Binary {
-                return Payload::Base64(STANDARD.encode(bytes));
+                return Ok(Payload::Base64(STANDARD.encode(bytes)));
             }
             if self.format == Format::Text
                 && let Ok(text) = str::from_utf8(bytes)
             {
-                return Payload::Json(string(text));
+                return Ok(Payload::Json(string(text)));
             }
         }
 
         let part = match &self.data {
-            Some(selector) => selector.part(message),
+            Some(selector) => selector.part(message)?,
             None => Some(message.whole()),
         };
         let json = match part {
             // An event without a payload is an ordinary message.
             None => RawValue::from_string(String::from("null")).expect("it is JSON"),
             Some(Part::Json(json)) => json,
-            Some(Part::Binary(bytes)) => return Payload::Base64(STANDARD.encode(bytes)),
+            Some(Part::Binary(bytes)) => return Ok(Payload::Base64(STANDARD.encode(bytes))),
             Some(Part::Text(text)) if self.format == Format::Binary => {
-                return Payload::Base64(STANDARD.encode(text));
+                return Ok(Payload::Base64(STANDARD.encode(text)));
             }
             Some(Part::Text(text)) if self.format == Format::Text => string(&text),
             Some(Part::Text(text)) => {
                 RawValue::from_string(text.trim().to_owned()).unwrap_or_else(|_| string(&text))
             }
         };
-        Payload::Json(json)
+        Ok(Payload::Json(json))
     }
+}
+
+fn destinations(
+    route: &str,
+    receiver: fn(Arc<str>) -> Receiver,
+    names: BTreeSet<String>,
+) -> Vec<Destination> {
+    let destination = |name: String| Destination {
+        path: format!("/v1/{route}/{}/push", encoded(&name)),
+        receiver: receiver(name.into()),
+    };
+    names.into_iter().map(destination).collect()
 }
 
 fn envelope(message: &Message) -> Result<&[u8], MessageError> {
@@ -302,6 +329,7 @@ fn envelope(message: &Message) -> Result<&[u8], MessageError> {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
+    use switchboard_directory::ConnectionId;
 
     use super::*;
     use crate::message::tests::message;
