@@ -10,8 +10,10 @@ use switchboard_client::apis::{
     AnswerStream, ApiRequest, NoAnswer, RawClient, Response, WATCH_SILENCE_MAX, query,
 };
 use switchboard_client::gathering::{Item, Reply, Target};
+use switchboard_directory::limits::DEFAULT_APP;
 use switchboard_wire::http::{ErrorBody, ErrorCode, Info, PushAnswer, PushOutcome};
 use switchboard_wire::peer::TargetStatus;
+use tokio::sync::watch;
 
 use crate::delivery::{Attempt, Outcome};
 use crate::health::PartHealth;
@@ -28,7 +30,29 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct Api {
     client: RawClient,
+    /// App that the requests name, instead of the app of their key.
+    app: Option<String>,
+    destination: watch::Sender<Destination>,
     health: PartHealth,
+}
+
+/// Cluster and app that the requests reach.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Destination {
+    /// No API has answered yet.
+    Pending,
+    /// The API does not name its cluster, or a proxy does not pass the question on.
+    Unknown,
+    Known(String),
+}
+
+impl Destination {
+    fn known(&self) -> Option<&str> {
+        match self {
+            Self::Known(destination) => Some(destination),
+            Self::Pending | Self::Unknown => None,
+        }
+    }
 }
 
 /// Cluster and its revision at the moment.
@@ -101,25 +125,67 @@ pub struct WatchFilter {
 
 impl WatchFilter {
     fn path(&self, after: &str) -> String {
+        format!("/v1/watch{}", self.query(Some(after)))
+    }
+
+    /// Text that equal filters have in every release.
+    pub(crate) fn description(&self) -> String {
+        self.query(None)
+    }
+
+    fn query(&self, after: Option<&str>) -> String {
         let offline_after = self.offline_after.map(|time| time.as_millis().to_string());
-        let pairs = [
-            ("from_revision", Some(after)),
+        query(&[
+            ("from_revision", after),
             ("types", self.types.as_deref()),
             ("user", self.user.as_deref()),
             ("prefix", self.prefix.as_deref()),
             ("offline_after_ms", offline_after.as_deref()),
-        ];
-        format!("/v1/watch{}", query(&pairs))
+        ])
     }
 }
 
 impl Api {
-    /// Uses the APIs of this client.
-    pub fn new(client: Client, health: PartHealth) -> Self {
+    /// Uses the APIs of this client, which names `app` in its requests.
+    pub fn new(client: Client, app: Option<&str>, health: PartHealth) -> Self {
         Self {
             client: client.into(),
+            app: app.map(str::to_owned),
+            destination: watch::Sender::new(Destination::Pending),
             health,
         }
+    }
+
+    /// Waits for the first answer of an API, and returns its cluster and app if it names them.
+    pub(crate) async fn destination(&self) -> Option<String> {
+        let mut changes = self.destination.subscribe();
+        let answered = changes.wait_for(|now| *now != Destination::Pending).await;
+        answered.ok()?.known().map(str::to_owned)
+    }
+
+    /// Waits until [`Self::destination`] returns something else, as after a restore.
+    #[cfg(feature = "kafka")]
+    pub(crate) async fn other_destination(&self, former: Option<String>) {
+        let mut changes = self.destination.subscribe();
+        let _ = changes
+            .wait_for(|now| now.known() != former.as_deref())
+            .await;
+    }
+
+    /// Notes the destination in an answer to `GET /v1/access`. An API that `works` and names none
+    /// will not do so later either.
+    fn note_destination(&self, access: &Value, works: bool) {
+        let app = self.app.as_deref().or(access["key"]["app"].as_str());
+        let app = app.unwrap_or(DEFAULT_APP);
+
+        self.destination.send_if_modified(|destination| {
+            let now = match access["cluster_id"].as_str() {
+                Some(cluster) => Destination::Known(format!("{cluster} {app}")),
+                None if works && *destination == Destination::Pending => Destination::Unknown,
+                None => return false,
+            };
+            std::mem::replace(destination, now) != *destination
+        });
     }
 
     /// Goes on to the next API, unless another request has done so.
@@ -148,19 +214,22 @@ impl Api {
 
     async fn check(&self, turn: usize, roles: &[&'static str]) -> Result<(), ApiError> {
         let ready = self.get(turn, "/readyz").await?;
+        let answer = self.get(turn, "/v1/access").await?;
+        let is_key_refused = answer.status == StatusCode::UNAUTHORIZED
+            && serde_json::from_slice::<ErrorBody>(&answer.body).is_ok();
+        let is_down = ready.status.is_server_error() || answer.status.is_server_error();
+
+        // A proxy may not pass this route on.
+        let access: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        self.note_destination(&access, !is_down && !is_key_refused);
+
         if !ready.status.is_success() {
             return Err(ApiError::refused(&ready));
         }
-
-        let access = self.get(turn, "/v1/access").await?;
-        if access.status == StatusCode::UNAUTHORIZED
-            && serde_json::from_slice::<ErrorBody>(&access.body).is_ok()
-        {
-            return Err(ApiError::refused(&access));
+        if is_key_refused {
+            return Err(ApiError::refused(&answer));
         }
 
-        // A proxy may not pass this route on.
-        let access: Value = serde_json::from_slice(&access.body).unwrap_or_default();
         let lacks = |role: &str| match access["key"]["roles"].as_array() {
             Some(given) => !given.iter().any(|given| given == role || given == "admin"),
             None => access["keys"] == "required",

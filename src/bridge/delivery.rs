@@ -117,8 +117,10 @@ pub struct Sink {
     pub rules: Arc<Rules>,
     /// Pushes a message.
     pub push: PushFn,
-    /// Stores a dead letter. Without this function the log names it.
-    pub store_dead_letter: Option<DeadLetterFn>,
+    /// Stream or topic of the dead letters, for the log.
+    pub dead_letters: Arc<str>,
+    /// Stores a dead letter.
+    pub store_dead_letter: DeadLetterFn,
     /// Limits of the log lines about dead letters.
     pub logs: Arc<DeadLetterLogs>,
     /// Readiness of the bridge.
@@ -478,36 +480,35 @@ impl Lanes {
     async fn store_dead_letter(&self, letter: DeadLetter) {
         let DeadLetter { message, reason } = &letter;
         let Sink {
+            dead_letters,
             store_dead_letter,
             logs,
             health,
             ..
         } = &self.sink;
 
-        if let Some(store_dead_letter) = store_dead_letter {
-            let _permit = self.dead_letters.acquire().await;
-            let mut backoff = BACKOFF;
-            let mut _retrying = None;
-            while let Err(error) = store_dead_letter(letter.clone()).await {
-                let error = error.to_string();
-                if logs.unstored.is_due() {
-                    tracing::error!(
-                        %message,
-                        reason,
-                        error,
-                        "a dead letter can't be stored; the bridge tries again"
-                    );
-                }
-                _retrying = Some(health.retrying("dead letters can't be stored", error));
-                backoff::pause(&mut backoff).await;
+        let _permit = self.dead_letters.acquire().await;
+        let mut backoff = BACKOFF;
+        let mut _retrying = None;
+        while let Err(error) = store_dead_letter(letter.clone()).await {
+            let error = error.to_string();
+            if logs.unstored.is_due() {
+                tracing::error!(
+                    %message,
+                    reason,
+                    error,
+                    "a dead letter can't be stored; the bridge tries again"
+                );
             }
+            _retrying = Some(health.retrying("dead letters can't be stored", error));
+            backoff::pause(&mut backoff).await;
         }
 
         if logs.undelivered.is_due() {
             tracing::warn!(
                 %message,
                 reason,
-                stored = store_dead_letter.is_some(),
+                stored_in = &**dead_letters,
                 "a message can't be delivered"
             );
         }

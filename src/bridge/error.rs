@@ -16,6 +16,14 @@ pub enum BrokerError {
     /// Another writer has appended changes to the Redis stream with this key.
     #[error("{0:?} has another position, because another writer has changed it")]
     OtherWriter(String),
+    /// Another bridge stays in the group with other rules.
+    #[error(transparent)]
+    Conflict(#[from] Conflict),
+    /// The stream or topic with this name is a source, and also the place of dead letters.
+    #[error(
+        "the bridge would read its own dead letters in {0:?} without end; name another place with --dead-letters"
+    )]
+    ReadsDeadLetters(String),
     /// Kafka is not reached, or refuses a request.
     #[cfg(feature = "kafka")]
     #[error(transparent)]
@@ -41,11 +49,24 @@ impl BrokerError {
     /// Whether another start with the same settings would fail, too.
     pub fn is_about_settings(&self) -> bool {
         match self {
+            Self::Conflict(_) | Self::ReadsDeadLetters(_) => true,
             #[cfg(feature = "kafka")]
             Self::KafkaSettings(_) => true,
             _ => false,
         }
     }
+}
+
+/// Source that another bridge of the group serves with other rules.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "another bridge of the group {group:?} serves the {subject} with other rules, or for another \
+     cluster or app; stop that bridge, or give this one the same flags or a --group of its own"
+)]
+pub struct Conflict {
+    pub(crate) group: String,
+    /// Kind and name of the source.
+    pub(crate) subject: String,
 }
 
 /// Text that is no [`Position`](crate::changes::Position).
@@ -61,8 +82,13 @@ pub enum DeadLetterError {
     Redis(#[from] RedisError),
     /// Kafka is not reached, or refuses the record.
     #[cfg(feature = "kafka")]
-    #[error(transparent)]
-    Kafka(#[from] KafkaError),
+    #[error("topic {topic}: {error}")]
+    Kafka {
+        /// Topic of dead letters.
+        topic: std::sync::Arc<str>,
+        /// Cause.
+        error: KafkaError,
+    },
 }
 
 /// Text of an error, with its usual cause.

@@ -3,7 +3,8 @@
 //!
 //! A bridge is a client of the API, like any service.
 //!
-//! - [`message`], `formats`, [`rules`], [`receiver`]: from a message to a push
+//! - [`message`], `formats`, [`rules`], `narrowing`, [`receiver`]: from a message to a push
+//! - `fingerprint`: one set of rules for each source of a group
 //! - [`delivery`]: order, retries and dead letters, for every broker
 //! - [`changes`]: changes for a log of any broker
 //! - [`redis`], `kafka`: the brokers; [`error`]: their failures
@@ -14,6 +15,7 @@ mod backoff;
 pub mod changes;
 pub mod delivery;
 pub mod error;
+mod fingerprint;
 mod formats;
 pub mod health;
 #[cfg(feature = "kafka")]
@@ -82,10 +84,10 @@ impl Broker {
 }
 
 impl Bridge {
-    /// Creates a bridge to the APIs of this client.
-    pub fn new(client: Client, rules: Rules, changes: ChangesRequest) -> Self {
+    /// Creates a bridge to the APIs of this client. `app` is the app that the client names.
+    pub fn new(client: Client, app: Option<&str>, rules: Rules, changes: ChangesRequest) -> Self {
         let health = Health::default();
-        let api = Arc::new(Api::new(client, health.part("API")));
+        let api = Arc::new(Api::new(client, app, health.part("API")));
         Self {
             api,
             rules: Arc::new(rules),
@@ -126,8 +128,8 @@ impl Bridge {
         }
     }
 
-    /// Way of messages to the API.
-    fn sink(&self, store_dead_letter: Option<DeadLetterFn>) -> Sink {
+    /// Way of messages to the API, or else to the stream or topic `dead_letters`.
+    fn sink(&self, dead_letters: &str, store_dead_letter: DeadLetterFn) -> Sink {
         let api = Arc::clone(&self.api);
         let push = Arc::new(move |push| {
             let api = Arc::clone(&api);
@@ -137,6 +139,7 @@ impl Bridge {
         Sink {
             rules: Arc::clone(&self.rules),
             push,
+            dead_letters: dead_letters.into(),
             store_dead_letter,
             logs: Arc::default(),
             health: self.health.clone(),

@@ -184,6 +184,45 @@ impl Rules {
         Ok(destinations.into_iter().enumerate().map(push).collect())
     }
 
+    /// Text that equal rules with the same place for dead letters have in every release. A rule
+    /// with its default value is left out, so a new rule changes no text.
+    pub(crate) fn description(&self, dead_letters: &str) -> String {
+        let Self {
+            users,
+            topics,
+            event,
+            data,
+            except,
+            format,
+            ack,
+            ttl_ms,
+            store,
+        } = self;
+        let mut words = Vec::new();
+        let mut add = |flag: &str, value: Option<String>| {
+            words.extend(value.map(|value| format!("{flag}={value:?}")));
+        };
+
+        add("dead-letters", Some(dead_letters.to_owned()));
+        for selector in users {
+            add("user-from", Some(selector.to_string()));
+        }
+        for selector in topics {
+            add("topic-from", Some(selector.to_string()));
+        }
+        add("event-from", event.as_ref().map(ToString::to_string));
+        add("data-from", data.as_ref().map(ToString::to_string));
+        add("except-from", except.as_ref().map(ToString::to_string));
+        add(
+            "format",
+            (*format != Format::default()).then(|| format!("{format:?}")),
+        );
+        add("ack", (*ack != Ack::default()).then(|| format!("{ack:?}")));
+        add("ttl", ttl_ms.map(|ms| ms.to_string()));
+        add("store", store.map(|store| store.to_string()));
+        words.join(" ")
+    }
+
     fn requests(&self, message: &Message) -> Result<Requests, MessageError> {
         let destinations = self.destinations(message)?;
 

@@ -7,14 +7,14 @@ use crate::error::BrokerError;
 pub(crate) type Tasks = JoinSet<Result<(), BrokerError>>;
 
 /// Waits for `work`, unless one of the tasks fails or panics before.
-pub(crate) async fn supervise(
+pub(crate) async fn supervise<T>(
     tasks: &mut Tasks,
-    work: impl Future<Output = ()>,
-) -> Result<(), BrokerError> {
+    work: impl Future<Output = T>,
+) -> Result<T, BrokerError> {
     tokio::pin!(work);
     loop {
         tokio::select! {
-            () = &mut work => return Ok(()),
+            done = &mut work => return Ok(done),
             Some(ended) = tasks.join_next() => ended??,
         }
     }

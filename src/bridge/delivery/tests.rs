@@ -89,7 +89,8 @@ impl Api {
         let sink = Sink {
             rules: Arc::new(rules),
             push,
-            store_dead_letter: Some(store_dead_letter),
+            dead_letters: "dead".into(),
+            store_dead_letter,
             logs: Arc::default(),
             health: self.health.clone(),
         };

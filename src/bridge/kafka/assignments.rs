@@ -10,17 +10,20 @@ use rdkafka::error::KafkaError;
 use rdkafka::{ClientContext, Statistics, TopicPartitionList};
 use switchboard_runtime::threads;
 
+use super::claim::Claim;
 use super::error_log::ErrorLog;
 use super::partitions::Partitions;
+use crate::error::BrokerError;
 
 /// Callbacks of the consumer.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Assignments {
     pub(super) partitions: Arc<Partitions>,
+    pub(super) claim: Claim,
     errors: ErrorLog,
     /// Error that has left an assignment without its starts. The records of this client may then
-    /// begin anywhere.
-    pub(super) failure: OnceLock<KafkaError>,
+    /// begin anywhere, or belong to a bridge with other rules.
+    pub(super) failure: OnceLock<BrokerError>,
     /// Whether the group has accepted this bridge.
     pub(super) is_member: AtomicBool,
     /// Whether the bridge has no room for records.
@@ -52,8 +55,10 @@ impl ClientContext for Assignments {
 impl ConsumerContext for Assignments {
     fn pre_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
         match rebalance {
-            Rebalance::Assign(partitions) if partitions.count() > 0 => {
-                threads::in_place(|| self.begin(consumer, partitions));
+            Rebalance::Assign(partitions) if self.failure.get().is_none() => {
+                if let Err(error) = threads::in_place(|| self.begin(consumer, partitions)) {
+                    self.failure.get_or_init(|| error);
+                }
             }
             Rebalance::Revoke(_) if consumer.assignment_lost() => {
                 self.is_member.store(false, Ordering::Relaxed);
@@ -81,19 +86,36 @@ impl ConsumerContext for Assignments {
 }
 
 impl Assignments {
-    pub(super) fn new(partitions: Arc<Partitions>) -> Self {
+    pub(super) fn new(partitions: Arc<Partitions>, claim: Claim) -> Self {
         Self {
             partitions,
-            ..Self::default()
+            claim,
+            errors: ErrorLog::default(),
+            failure: OnceLock::new(),
+            is_member: AtomicBool::new(false),
+            is_paused: AtomicBool::new(false),
         }
     }
 
     /// Sets and commits the starts of partitions, which would otherwise begin anew after a restart.
-    fn begin(&self, consumer: &BaseConsumer<Self>, assigned: &TopicPartitionList) {
-        if let Err(error) = self.partitions.assign(consumer, assigned) {
-            self.failure.get_or_init(|| error);
-        } else if let Err(error) = self.partitions.commit_starts(consumer, assigned) {
+    fn begin(
+        &self,
+        consumer: &BaseConsumer<Self>,
+        assigned: &TopicPartitionList,
+    ) -> Result<(), BrokerError> {
+        // Another bridge may have joined since the check before the subscription. If both are new,
+        // both leave, and their random pauses decide.
+        if !self.is_member.load(Ordering::Relaxed) {
+            self.claim.check(consumer.client())?;
+        }
+        if assigned.count() == 0 {
+            return Ok(());
+        }
+
+        self.partitions.assign(consumer, assigned)?;
+        if let Err(error) = self.partitions.commit_starts(consumer, assigned) {
             tracing::warn!(%error, "the start of new partitions is not committed yet");
         }
+        Ok(())
     }
 }

@@ -5,6 +5,7 @@
 //! again.
 
 use std::collections::{BTreeMap, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,11 +16,13 @@ use rdkafka::producer::future_producer::DeliveryFuture;
 use rdkafka::producer::{FutureRecord, Producer as _};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 use switchboard_deadline::Deadline;
+use switchboard_runtime::random;
 use tokio::time::Instant;
 
 use super::error_log::ErrorLog;
+use super::partitions::Partition;
 use super::producer::{Producer, ProducerClient};
-use super::{ANSWER_TIMEOUT, CHECK_EVERY, KafkaSettings, call_blocking};
+use super::{ANSWER_TIMEOUT, CHECK_EVERY, KafkaSettings, call_blocking, watermarks};
 use crate::changes::{Change, ChangeId, ChangeLog, Position};
 use crate::error::BrokerError;
 
@@ -62,7 +65,7 @@ impl ChangeTopic {
 
         Ok(Self {
             topic: topic.into(),
-            producer: Producer::new(settings)?,
+            producer: Producer::new(settings, &[])?,
             consumer: Arc::new(config.create_with_context(ErrorLog::default())?),
             ends: BTreeMap::new(),
             written: HashSet::new(),
@@ -123,16 +126,19 @@ fn committed(
     }
 
     let mut asked = TopicPartitionList::new();
+    let mut all = Vec::new();
     for partition in partitions {
         asked.add_partition(topic, partition.id());
+        all.push(Partition::new(topic, partition.id()));
     }
 
     let mut ends = BTreeMap::new();
     let mut position = None;
     let mut has_lost_changes = false;
     let offsets = consumer.committed_offsets(asked, ANSWER_TIMEOUT)?;
+    let ranges = watermarks::fetch(consumer, &all)?;
     for place in offsets.elements() {
-        let (first, end) = consumer.fetch_watermarks(topic, place.partition(), ANSWER_TIMEOUT)?;
+        let Range { start: first, end } = ranges[&Partition::new(topic, place.partition())];
         let end = match place.offset() {
             Offset::Offset(offset) if offset > end => {
                 has_lost_changes = true;
@@ -245,10 +251,12 @@ impl ChangeLog for ChangeTopic {
             if let Some(subject) = &change.subject {
                 sent.push(send(&producer, record().key(subject))?);
             } else {
-                // Readers of every partition have to know of a gap.
+                // Readers of every partition have to know of a gap. A compacted topic needs a key,
+                // and keeps a record whose key no later one has.
                 has_gap = true;
+                let key = format!("gap:{}", random::nonce());
                 for partition in self.ends.keys() {
-                    sent.push(send(&producer, record().partition(*partition))?);
+                    sent.push(send(&producer, record().key(&key).partition(*partition))?);
                 }
             }
         }

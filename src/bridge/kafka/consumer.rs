@@ -11,20 +11,29 @@ use std::time::Duration;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, StreamConsumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::BorrowedMessage;
-use rdkafka::{Message as _, Offset, TopicPartitionList};
+use rdkafka::{ClientConfig, Message as _};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::threads;
 use tokio_util::sync::CancellationToken;
 
 use super::assignments::Assignments;
+use super::claim::Claim;
 use super::partitions::{Partition, Partitions};
 use super::patterns::{self, is_pattern};
-use super::{ANSWER_TIMEOUT, CHECK_EVERY, KafkaSettings, call_blocking, headers};
+use super::{
+    ANSWER_TIMEOUT, CHECK_EVERY, KafkaSettings, call_blocking, dead_letters, headers, starts,
+};
+use crate::Bridge;
+use crate::api::Api;
 use crate::backoff::{self, BACKOFF};
-use crate::delivery::Deliveries;
+use crate::delivery::{Deliveries, DeliveryLimits};
 use crate::error::BrokerError;
-use crate::health::{Health, PartHealth};
+use crate::fingerprint::{ConflictWait, Fingerprint};
+use crate::health::PartHealth;
 use crate::message::{Content, Message};
+
+/// Default of `session.timeout.ms`, after which a group forgets a dead member.
+const SESSION: Duration = Duration::from_secs(45);
 
 /// Time without room after which the partitions are paused. Kafka excludes a consumer that reads
 /// nothing for 5 minutes.
@@ -44,83 +53,79 @@ pub(super) struct PartitionOffset {
 
 type GroupConsumer = StreamConsumer<Assignments>;
 
-/// Creates the consumer, which has not joined its group yet.
-fn create(
-    settings: &KafkaSettings,
-    partitions: Arc<Partitions>,
-) -> Result<GroupConsumer, KafkaError> {
-    let pattern_properties = patterns::consumer_properties(settings);
-    let mut defaults = vec![
+/// Configuration of the consumer, without its claim.
+fn config(settings: &KafkaSettings) -> ClientConfig {
+    let mut config = settings.client(&[
         // `Partitions` says where a partition begins. This is for an offset that Kafka has lost.
         ("auto.offset.reset", "earliest"),
         ("auto.commit.interval.ms", "1000"),
         ("statistics.interval.ms", "5000"),
         // Records that wait in memory, besides those that are being pushed.
         ("queued.max.messages.kbytes", "32768"),
-    ];
-    for (name, value) in &pattern_properties {
-        defaults.push((*name, value.as_str()));
-    }
+    ]);
+    patterns::configure(&mut config, settings);
 
-    let mut config = settings.client(&defaults);
     // The position is committed from time to time, and only passes records with an outcome.
     config
         .set("group.id", &settings.group)
         .set("enable.auto.commit", "true")
         .set("enable.auto.offset.store", "false");
-    config.create_with_context(Assignments::new(partitions))
+    config
 }
 
-/// Reader of all topics. It replaces a client that has failed to join or to find its starts.
+/// Reader of all topics. It replaces a client that has failed to join or to find its starts, or
+/// whose claim names a former cluster.
 pub(super) struct TopicReader {
-    settings: KafkaSettings,
+    settings: Arc<KafkaSettings>,
+    api: Arc<Api>,
+    /// Description of the rules, for the fingerprint.
+    rules: String,
     partitions: Arc<Partitions>,
     deliveries: Deliveries<PartitionOffset>,
-    /// Client that has not been used yet.
-    unused: Option<GroupConsumer>,
     /// Whether the ends of the partitions have yet to be noted as their starts.
     needs_ends: bool,
+    conflict: ConflictWait,
     brokers: PartHealth,
     group: PartHealth,
 }
 
 impl TopicReader {
-    pub(super) fn new(
-        settings: &KafkaSettings,
-        deliveries: Deliveries<PartitionOffset>,
-        health: &Health,
-    ) -> Result<Self, KafkaError> {
-        // The operator's property overrides `from_start`. Its last value counts, as in the client.
-        let reset = settings
-            .properties
-            .iter()
-            .rfind(|(name, _)| name == "auto.offset.reset");
-        let from_start = reset.map_or(settings.from_start, |(_, to)| {
-            matches!(&**to, "earliest" | "smallest" | "beginning")
-        });
+    /// Prepares the reader, unless librdkafka refuses the settings.
+    pub(super) fn new(settings: &KafkaSettings, bridge: &Bridge) -> Result<Self, KafkaError> {
+        drop(config(settings).create::<BaseConsumer>()?);
+        let dead_letters = settings.dead_letter_topic();
+        let sink = bridge.sink(&dead_letters, dead_letters::store_fn(settings)?);
 
-        let partitions = Arc::default();
+        // The operator's property overrides `from_start`.
+        let reset = settings.property("auto.offset.reset");
+        let from_start = reset.map_or(settings.from_start, |to| {
+            matches!(to, "earliest" | "smallest" | "beginning")
+        });
+        let session_ms = settings.property("session.timeout.ms");
+        let session_ms = session_ms.and_then(|ms| ms.parse().ok());
+
         Ok(Self {
-            settings: settings.clone(),
-            unused: Some(create(settings, Arc::clone(&partitions))?),
-            partitions,
-            deliveries,
+            settings: Arc::new(settings.clone()),
+            api: Arc::clone(&bridge.api),
+            rules: bridge.rules.description(&dead_letters),
+            partitions: Arc::default(),
+            deliveries: Deliveries::new(sink, DeliveryLimits::shared(1)),
             needs_ends: !from_start,
-            brokers: health.part(format!("Kafka {}", settings.brokers)),
-            group: health.part(format!("group {}", settings.group)),
+            conflict: ConflictWait::new(session_ms.map_or(SESSION, Duration::from_millis)),
+            brokers: bridge.health.part(format!("Kafka {}", settings.brokers)),
+            group: bridge.health.part(format!("group {}", settings.group)),
         })
     }
 
     /// Reads records until `stop`, settles them, and commits.
     pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), BrokerError> {
         let mut backoff = BACKOFF;
-        while !stop.is_cancelled() {
-            let another = || create(&self.settings, Arc::clone(&self.partitions));
-            match self.unused.take().map_or_else(another, Ok) {
-                Ok(consumer) => {
-                    let consumer = Arc::new(consumer);
-                    self.read(&consumer, &stop).await;
+        while let Some(created) = stop.run_until_cancelled(self.create()).await {
+            match created {
+                Ok((consumer, destination)) => {
+                    let read = self.read(&consumer, destination, &stop).await;
                     leave(consumer).await?;
+                    read?;
                 }
                 Err(error) => self.brokers.fails(&error.to_string()),
             }
@@ -129,39 +134,68 @@ impl TopicReader {
         Ok(())
     }
 
-    /// Reads until `stop`, or until this client can't go on.
-    async fn read(&mut self, consumer: &Arc<GroupConsumer>, stop: &CancellationToken) {
-        let joining = join(Arc::clone(consumer), self.settings.clone(), self.needs_ends);
-        match stop.run_until_cancelled(joining).await {
-            Some(Ok(())) => self.needs_ends = false,
-            Some(Err(error)) => return self.brokers.fails(&error.to_string()),
-            None => return,
+    /// Creates a consumer that has not joined its group yet, with the destination in its claim.
+    async fn create(&mut self) -> Result<(Arc<GroupConsumer>, Option<String>), BrokerError> {
+        // A new group begins now, also if the API answers only later.
+        if self.needs_ends {
+            let settings = Arc::clone(&self.settings);
+            let partitions = Arc::clone(&self.partitions);
+            call_blocking(move || starts::note_ends(&settings, &partitions)).await?;
+            self.needs_ends = false;
         }
 
-        let KafkaSettings { group, topics, .. } = &self.settings;
-        tokio::select! {
-            () = forward(consumer, group, &mut self.deliveries, &self.group, stop) => {}
-            () = check(consumer, topics, &self.brokers) => {}
+        let destination = self.api.destination().await;
+        let fingerprint = Fingerprint::new(&self.rules, destination.as_deref());
+        let claim = Claim::new(&self.settings, fingerprint);
+        let mut config = config(&self.settings);
+        let client_id = format!("{}{claim}", config.get("client.id").unwrap_or_default());
+        config.set("client.id", client_id);
+
+        let context = Assignments::new(Arc::clone(&self.partitions), claim);
+        Ok((Arc::new(config.create_with_context(context)?), destination))
+    }
+
+    /// Reads until `stop`, or until this client can't go on.
+    ///
+    /// # Errors
+    /// When a bridge with other rules stays in the group.
+    async fn read(
+        &mut self,
+        consumer: &Arc<GroupConsumer>,
+        destination: Option<String>,
+        stop: &CancellationToken,
+    ) -> Result<(), BrokerError> {
+        let KafkaSettings { group, topics, .. } = &*self.settings;
+        let joining = join(Arc::clone(consumer), topics.clone());
+        match stop.run_until_cancelled(joining).await {
+            Some(Ok(())) => {
+                self.conflict.end();
+                tokio::select! {
+                    () = forward(consumer, group, &mut self.deliveries, &self.group, stop) => {}
+                    () = check(consumer, topics, &self.brokers) => {}
+                    () = self.api.other_destination(destination) => {}
+                }
+            }
+            Some(Err(BrokerError::Conflict(conflict))) => {
+                self.brokers.works();
+                self.group.fails(&self.conflict.note(conflict)?);
+            }
+            Some(Err(error)) => self.brokers.fails(&error.to_string()),
+            None => {}
         }
+        Ok(())
     }
 }
 
-/// Notes where the partitions end now, if that is needed, and subscribes.
-async fn join(
-    consumer: Arc<GroupConsumer>,
-    settings: KafkaSettings,
-    needs_ends: bool,
-) -> Result<(), BrokerError> {
-    call_blocking(move || {
-        if needs_ends {
-            for topic in &settings.topics {
-                note_ends(&consumer, &settings, topic)?;
-            }
-        }
-        let topics: Vec<_> = settings.topics.iter().map(String::as_str).collect();
-        consumer.subscribe(&topics)
-    })
-    .await
+/// Subscribes, unless a member of the group contradicts the claim of this consumer.
+async fn join(consumer: Arc<GroupConsumer>, topics: Vec<String>) -> Result<(), BrokerError> {
+    let joining = threads::run_blocking(move || {
+        consumer.context().claim.check(consumer.client())?;
+
+        let topics: Vec<_> = topics.iter().map(String::as_str).collect();
+        Ok(consumer.subscribe(&topics)?)
+    });
+    joining.await?
 }
 
 /// Commits and leaves the group, both of which wait for answers.
@@ -181,12 +215,10 @@ async fn leave(consumer: Arc<GroupConsumer>) -> Result<(), BrokerError> {
     Ok(leaving.await?)
 }
 
-/// Counts deleted records, and commits all positions that have moved. librdkafka does not report
-/// the result of its periodic commits, but leaves their positions to this one if they fail.
+/// Commits all positions that have moved. librdkafka does not report the result of its periodic
+/// commits, but leaves their positions to this one if they fail.
 fn commit(consumer: &GroupConsumer) -> Result<(), KafkaError> {
     let partitions = &consumer.context().partitions;
-    partitions.count_gaps(consumer);
-
     let assigned = consumer.assignment()?;
     if assigned.count() == 0 {
         return Ok(());
@@ -207,56 +239,6 @@ fn commit(consumer: &GroupConsumer) -> Result<(), KafkaError> {
 fn failure(consumer: &GroupConsumer) -> Option<String> {
     let fatal = consumer.client().fatal_error().map(|(_, reason)| reason);
     fatal.or_else(|| consumer.context().failure.get().map(ToString::to_string))
-}
-
-fn note_ends(
-    consumer: &GroupConsumer,
-    settings: &KafkaSettings,
-    topic: &str,
-) -> Result<(), KafkaError> {
-    // Without a name, the brokers list all topics.
-    let name = if is_pattern(topic) { None } else { Some(topic) };
-    let metadata = consumer.fetch_metadata(name, ANSWER_TIMEOUT)?;
-
-    let mut all = TopicPartitionList::new();
-    let prefix = patterns::literal_prefix(topic);
-    for topic in metadata.topics() {
-        if !topic.name().starts_with(prefix) {
-            continue;
-        }
-        for partition in topic.partitions() {
-            all.add_partition(topic.name(), partition.id());
-        }
-    }
-    if all.count() == 0 {
-        return Ok(());
-    }
-
-    // A client never finds the leaders of the topics that it leaves out, and a pattern lists them.
-    let unfiltered_client = if is_pattern(topic) {
-        let mut config = settings.client(&[]);
-        config.remove(patterns::BLACKLIST);
-        Some(config.create::<BaseConsumer>()?)
-    } else {
-        None
-    };
-
-    // A partition with an offset needs no start, and its leader may be down.
-    for place in consumer.committed_offsets(all, ANSWER_TIMEOUT)?.elements() {
-        if !matches!(place.offset(), Offset::Offset(_)) {
-            let (_, end) = match &unfiltered_client {
-                Some(client) => {
-                    client.fetch_watermarks(place.topic(), place.partition(), ANSWER_TIMEOUT)?
-                }
-                None => {
-                    consumer.fetch_watermarks(place.topic(), place.partition(), ANSWER_TIMEOUT)?
-                }
-            };
-            let partition = Partition::new(place.topic(), place.partition());
-            consumer.context().partitions.note_end(partition, end);
-        }
-    }
-    Ok(())
 }
 
 /// Reports from time to time whether the brokers know all topics and take commits. For a pattern
@@ -320,6 +302,7 @@ async fn forward(
     let mut is_stuck = false;
     let mut was_member = false;
     let mut looks = tokio::time::interval(LOOK_EVERY);
+    let mut marker_checks = tokio::time::interval(CHECK_EVERY);
 
     while !(stop.is_cancelled() && deliveries.count() == 0) {
         // A queue that is never empty would starve the checks beside this loop.
@@ -348,7 +331,8 @@ async fn forward(
                 Ok(record) => {
                     let partition = Partition::new(record.topic(), record.partition());
                     let offset = record.offset();
-                    if partitions.note_read(&partition, offset, record.timestamp().to_millis()) {
+                    let time_ms = record.timestamp().to_millis();
+                    if partitions.note_read(&**consumer, &partition, offset, time_ms) {
                         deliveries.add(to_message(&record, group), PartitionOffset { partition, offset });
                     }
                     error_until = None;
@@ -370,6 +354,7 @@ async fn forward(
                 is_paused.store(paused.is_ok(), Ordering::Relaxed);
                 full_until = Deadline::after(FULL_MAX);
             }
+            _ = marker_checks.tick() => pass_markers(consumer),
             _ = looks.tick() => {
                 if let Some(reason) = failure(consumer) {
                     return health.fails(&reason);
@@ -387,6 +372,15 @@ async fn forward(
             }
             () = stop.cancelled(), if !stop.is_cancelled() => {}
         }
+    }
+    pass_markers(consumer);
+}
+
+/// Passes the ends of transactions, unless [`forward`] has ignored records of this client.
+fn pass_markers(consumer: &GroupConsumer) {
+    if failure(consumer).is_none() {
+        // Fails if a partition belongs to another bridge by now.
+        let _ = consumer.context().partitions.pass_markers(consumer);
     }
 }
 

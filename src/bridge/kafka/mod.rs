@@ -2,36 +2,34 @@
 
 mod assignments;
 mod change_topic;
+mod claim;
 mod consumer;
+mod dead_letters;
 mod error_log;
 mod headers;
+mod native;
 mod offsets;
 mod partitions;
 mod patterns;
 mod producer;
+mod starts;
+mod watermarks;
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use rdkafka::ClientConfig;
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::message::{Header, OwnedHeaders};
-use rdkafka::producer::FutureRecord;
+use rdkafka::error::KafkaError;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::threads;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::delivery::{DeadLetter, DeadLetterFn, Deliveries, DeliveryLimits};
-use crate::error::{BrokerError, DeadLetterError};
-use crate::message::Content;
+use crate::error::BrokerError;
 use crate::tasks::supervise;
 use crate::{Bridge, DRAIN_TIMEOUT, changes};
 use change_topic::ChangeTopic;
 use consumer::TopicReader;
-use producer::{Producer, ProducerClient};
 
 /// Longest wait for an answer of the brokers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,7 +48,7 @@ pub struct KafkaSettings {
     pub group: String,
     /// Whether a new consumer group begins with the oldest record instead of the next.
     pub from_start: bool,
-    /// Topic for dead letters.
+    /// Topic for dead letters, instead of the group's own.
     pub dead_letters: Option<String>,
     /// Topic for changes.
     pub changes_to: Option<String>,
@@ -101,70 +99,16 @@ impl KafkaSettings {
         config
     }
 
-    fn dead_letter_fn(&self) -> Result<Option<DeadLetterFn>, KafkaError> {
-        let Some(topic) = &self.dead_letters else {
-            return Ok(None);
-        };
-
-        let topic = Arc::<str>::from(topic.as_str());
-        let producer = Arc::new(Producer::new(self)?);
-        Ok(Some(Arc::new(move |letter| {
-            let topic = Arc::clone(&topic);
-            let producer = Arc::clone(&producer);
-            async move { store(&producer.client()?, &topic, &letter).await }.boxed()
-        })))
-    }
-}
-
-/// Stores a dead letter: the record as it was, with its origin and the reason in headers. Of a
-/// record that is too large for the topic, only these headers and its size are stored.
-async fn store(
-    producer: &ProducerClient,
-    topic: &str,
-    letter: &DeadLetter,
-) -> Result<(), DeadLetterError> {
-    let DeadLetter { message, reason } = letter;
-    let mut headers = OwnedHeaders::new();
-    let own = [
-        ("dead-reason", reason.as_bytes()),
-        ("dead-topic", message.channel.as_bytes()),
-        ("dead-offset", message.place.as_bytes()),
-    ];
-    for (key, value) in own {
-        headers = headers.insert(Header {
-            key,
-            value: Some(value),
-        });
+    /// Value of a property. Its last line counts, as in the client.
+    fn property(&self, name: &str) -> Option<&str> {
+        let (_, value) = self.properties.iter().rfind(|(own, _)| own == name)?;
+        Some(value)
     }
 
-    // Only the entries of Redis streams have fields instead.
-    let Content::Payload(payload) = &message.content else {
-        return Ok(());
-    };
-    let mut all = headers.clone();
-    for (key, value) in &message.headers {
-        all = all.insert(Header {
-            key,
-            value: Some(value),
-        });
+    fn dead_letter_topic(&self) -> String {
+        let default = || dead_letters::default_topic(&self.group);
+        self.dead_letters.clone().unwrap_or_else(default)
     }
-    let mut record = FutureRecord::<[u8], [u8]>::to(topic)
-        .payload(payload)
-        .headers(all);
-    record.key = message.key.as_deref();
-
-    let stored = match producer.send(record, ANSWER_TIMEOUT).await {
-        Err((KafkaError::MessageProduction(RDKafkaErrorCode::MessageSizeTooLarge), _)) => {
-            let headers = headers.insert(Header {
-                key: "dead-omitted-bytes",
-                value: Some(&payload.len().to_string()),
-            });
-            let record = FutureRecord::<[u8], [u8]>::to(topic).headers(headers);
-            producer.send(record, ANSWER_TIMEOUT).await
-        }
-        stored => stored,
-    };
-    stored.map(drop).map_err(|(error, _)| error.into())
 }
 
 /// Runs the bridge until `stop`, and finishes what is under way.
@@ -173,14 +117,14 @@ pub(crate) async fn run(
     bridge: Bridge,
     stop: CancellationToken,
 ) -> Result<(), BrokerError> {
+    let dead_letters = settings.dead_letter_topic();
+    if settings.topics.contains(&dead_letters) {
+        return Err(BrokerError::ReadsDeadLetters(dead_letters));
+    }
+
     let mut tasks = JoinSet::new();
     if !settings.topics.is_empty() {
-        let store_dead_letter = settings
-            .dead_letter_fn()
-            .map_err(BrokerError::KafkaSettings)?;
-        let deliveries = Deliveries::new(bridge.sink(store_dead_letter), DeliveryLimits::shared(1));
-        let reader = TopicReader::new(&settings, deliveries, &bridge.health)
-            .map_err(BrokerError::KafkaSettings)?;
+        let reader = TopicReader::new(&settings, &bridge).map_err(BrokerError::KafkaSettings)?;
         tasks.spawn(reader.run(stop.clone()));
     }
 

@@ -75,6 +75,12 @@ impl Offsets {
         true
     }
 
+    /// Passes offsets without a record, and returns the position if that has moved.
+    pub(super) fn skip_to(&mut self, offset: i64) -> Option<Position> {
+        self.next.offset = offset;
+        self.open.is_empty().then_some(self.next)
+    }
+
     /// Notes the outcome of a record, and returns the position if that has moved.
     pub(super) fn settle(&mut self, offset: i64) -> Option<Position> {
         let is_first = self.open.first() == Some(&offset);
@@ -112,6 +118,15 @@ mod tests {
         let mut offsets = partition();
         let positions = [6, 5, 8, 7].map(|offset| Some(offsets.settle(offset)?.offset));
         assert_eq!(positions, [None, Some(7), None, Some(9)]);
+    }
+
+    #[test]
+    fn the_end_of_a_transaction_is_passed_only_after_its_records() {
+        let mut offsets = partition();
+        assert_eq!(offsets.skip_to(10), None);
+        let positions = [5, 6, 7, 8].map(|offset| offsets.settle(offset).unwrap().offset);
+        assert_eq!(positions, [6, 7, 8, 10]);
+        assert_eq!(offsets.skip_to(12).unwrap().offset, 12);
     }
 
     #[test]

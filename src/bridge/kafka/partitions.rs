@@ -11,8 +11,8 @@ use rdkafka::{Offset, TopicPartitionList};
 use switchboard_runtime::clock;
 use switchboard_runtime::lock::Lock;
 
-use super::ANSWER_TIMEOUT;
 use super::offsets::{Offsets, Position};
+use super::{ANSWER_TIMEOUT, native, watermarks};
 use crate::delivery::Outcome;
 
 /// Partition of a topic.
@@ -34,6 +34,25 @@ impl Partition {
         let mut place = list.add_partition(&self.topic, self.number);
         place.set_metadata(position.metadata());
         place.set_offset(Offset::Offset(position.offset))
+    }
+
+    /// Hands a position to the next periodic commit.
+    fn store<C: ConsumerContext>(
+        &self,
+        consumer: &impl Consumer<C>,
+        position: Position,
+    ) -> Result<(), KafkaError> {
+        let mut list = TopicPartitionList::with_capacity(1);
+        self.add_to(&mut list, position)?;
+        consumer.store_offsets(&list)
+    }
+
+    /// Counts the offsets without a record that lie before the oldest one. Transactions and
+    /// compaction leave the others.
+    fn count_gap<C: ConsumerContext>(&self, consumer: &impl Consumer<C>, gap: Range<i64>) {
+        if let Some(oldest) = native::oldest_offset(consumer.client(), &self.topic, self.number) {
+            self.count_trimmed(gap.end.min(oldest) - gap.start);
+        }
     }
 
     /// Counts records that were deleted before the bridge read them, if `count` is positive.
@@ -68,9 +87,6 @@ pub(super) struct Partitions {
     /// record: they are newer than this bridge.
     starts: Lock<HashMap<Partition, Position>>,
     offsets: Lock<HashMap<Partition, Offsets>>,
-    /// Offsets without a record, whose cause is not known yet. Besides deletions, transactions and
-    /// compaction leave such gaps.
-    gaps: Lock<HashMap<Partition, Vec<Range<i64>>>>,
 }
 
 impl Partitions {
@@ -83,8 +99,9 @@ impl Partitions {
     }
 
     /// Notes that a record was read, and returns whether it is new.
-    pub(super) fn note_read(
+    pub(super) fn note_read<C: ConsumerContext>(
         &self,
+        consumer: &impl Consumer<C>,
         partition: &Partition,
         offset: i64,
         time_ms: Option<i64>,
@@ -96,10 +113,7 @@ impl Partitions {
 
         let expected = offsets.expected();
         if offset > expected {
-            let mut gaps = self.gaps.lock();
-            gaps.entry(partition.clone())
-                .or_default()
-                .push(expected..offset);
+            partition.count_gap(consumer, expected..offset);
         } else if offset < expected && !offsets.is_skipping {
             partition.count_lost_offset(expected, "the first record with a later time");
         }
@@ -120,30 +134,31 @@ impl Partitions {
             .lock()
             .get_mut(partition)
             .and_then(|offsets| offsets.settle(offset));
-        let Some(position) = moved else {
-            return Ok(());
-        };
-
-        let mut list = TopicPartitionList::with_capacity(1);
-        partition.add_to(&mut list, position)?;
-        consumer.store_offsets(&list)
+        moved.map_or(Ok(()), |position| partition.store(consumer, position))
     }
 
-    /// Counts the offsets in gaps that lie before the oldest record of their partition.
-    pub(super) fn count_gaps<C: ConsumerContext>(&self, consumer: &impl Consumer<C>) {
-        let all = std::mem::take(&mut *self.gaps.lock());
-        for (partition, gaps) in all {
-            match consumer.fetch_watermarks(&partition.topic, partition.number, ANSWER_TIMEOUT) {
-                Ok((oldest, _)) => {
-                    let deleted = gaps
-                        .iter()
-                        .map(|gap| (gap.end.min(oldest) - gap.start).max(0));
-                    partition.count_trimmed(deleted.sum());
+    /// Passes the offsets that the client has read after the last record of each partition: the
+    /// ends of transactions, and aborted records. They would count as lag, and later as trimmed.
+    ///
+    /// Each record that the client has returned must have gone through [`Self::note_read`].
+    pub(super) fn pass_markers<C: ConsumerContext>(
+        &self,
+        consumer: &impl Consumer<C>,
+    ) -> Result<(), KafkaError> {
+        for place in consumer.position()?.elements() {
+            let partition = Partition::new(place.topic(), place.partition());
+            let mut all = self.offsets.lock();
+            if let Offset::Offset(next) = place.offset()
+                && let Some(offsets) = all.get_mut(&partition)
+                && next > offsets.expected()
+            {
+                partition.count_gap(consumer, offsets.expected()..next);
+                if let Some(position) = offsets.skip_to(next) {
+                    partition.store(consumer, position)?;
                 }
-                // The next call tries these gaps again.
-                Err(_) => self.gaps.lock().entry(partition).or_default().extend(gaps),
             }
         }
+        Ok(())
     }
 
     /// Sets the start of the assigned partitions that can't begin at a committed offset.
@@ -153,16 +168,23 @@ impl Partitions {
         assigned: &TopicPartitionList,
     ) -> Result<(), KafkaError> {
         let commits = consumer.committed_offsets(assigned.clone(), ANSWER_TIMEOUT)?;
+        let mut continued = Vec::new();
+        for commit in commits.elements() {
+            if matches!(commit.offset(), Offset::Offset(_)) {
+                continued.push(Partition::new(commit.topic(), commit.partition()));
+            }
+        }
+        // Without an answer, the first record of a partition shows its losses.
+        let mut ranges = watermarks::fetch(consumer, &continued).unwrap_or_default();
+
         for commit in commits.elements() {
             let partition = Partition::new(commit.topic(), commit.partition());
             let first_start = self.starts.lock().remove(&partition);
             let start = match commit.offset() {
-                Offset::Offset(offset) => Some(continuation(
-                    consumer,
-                    &partition,
-                    offset,
-                    commit.metadata(),
-                )),
+                Offset::Offset(offset) => {
+                    let range = ranges.remove(&partition).unwrap_or(0..offset);
+                    Some(continuation(&partition, range, offset, commit.metadata()))
+                }
                 _ => first_start,
             };
 
@@ -224,16 +246,8 @@ impl Partitions {
 }
 
 /// Position at which a partition continues after a commit. Counts the losses of the brokers.
-fn continuation<C: ConsumerContext>(
-    consumer: &impl Consumer<C>,
-    partition: &Partition,
-    offset: i64,
-    metadata: &str,
-) -> Position {
-    // Without an answer, the first record shows the losses.
-    let (oldest, end) = consumer
-        .fetch_watermarks(&partition.topic, partition.number, ANSWER_TIMEOUT)
-        .unwrap_or((0, offset));
+fn continuation(partition: &Partition, range: Range<i64>, offset: i64, metadata: &str) -> Position {
+    let Range { start: oldest, end } = range;
     partition.count_trimmed(oldest - offset);
 
     let offset = offset.max(oldest);

@@ -1,12 +1,17 @@
 //! Topics that are patterns: regular expressions that begin with `^`, which librdkafka matches.
 
-use super::KafkaSettings;
+use rdkafka::ClientConfig;
+
+use super::{KafkaSettings, dead_letters};
 
 /// Interval in ms at which a consumer with a pattern looks for new topics.
 const LOOK_EVERY_MS: &str = "10000";
 
-/// Topics of the brokers themselves, such as `__consumer_offsets`.
-const INTERNAL: &str = "^__";
+/// Property with that interval.
+const LOOK_EVERY: &str = "topic.metadata.refresh.interval.ms";
+
+/// Start of the names of the brokers' own topics, such as `__consumer_offsets`.
+const INTERNAL_PREFIX: &str = "__";
 
 /// Property with the topics that a client ignores.
 pub(super) const BLACKLIST: &str = "topic.blacklist";
@@ -15,39 +20,36 @@ pub(super) fn is_pattern(topic: &str) -> bool {
     topic.starts_with('^')
 }
 
-/// Further properties of a consumer that subscribes to a pattern.
-pub(super) fn consumer_properties(settings: &KafkaSettings) -> Vec<(&'static str, String)> {
+/// Sets the properties that a consumer needs if it subscribes to a pattern.
+pub(super) fn configure(config: &mut ClientConfig, settings: &KafkaSettings) {
     if !settings.topics.iter().any(|topic| is_pattern(topic)) {
-        return Vec::new();
+        return;
     }
 
-    let mut properties = vec![(
-        "topic.metadata.refresh.interval.ms",
-        LOOK_EVERY_MS.to_owned(),
-    )];
-    let ignored = ignored_topics(settings);
-    if !ignored.is_empty() {
-        properties.push((BLACKLIST, ignored.join(",")));
-    }
-    properties
+    config.set(
+        LOOK_EVERY,
+        settings.property(LOOK_EVERY).unwrap_or(LOOK_EVERY_MS),
+    );
+    config.set(BLACKLIST, ignored_topics(settings).join(","));
 }
 
 /// Expressions for the topics that a pattern must not match by accident.
 fn ignored_topics(settings: &KafkaSettings) -> Vec<String> {
-    let mut ignored = Vec::new();
+    let unless_named = |prefix: &str| {
+        let is_named = |topic: &String| topic.trim_start_matches('^').starts_with(prefix);
+        (!settings.topics.iter().any(is_named)).then(|| format!("^{prefix}"))
+    };
 
-    // A pattern that matched the dead letters would store each of them again, without end.
-    if let Some(topic) = &settings.dead_letters
-        && !settings.topics.contains(topic)
-    {
-        // The dot is the only character of a topic's name with a meaning in an expression.
-        let escaped = topic.replace('.', "[.]");
-        ignored.push(format!("^{escaped}$"));
-    }
+    // A pattern that matched dead letters would store each of them again, without end. The dot is
+    // the only character of a topic's name with a meaning in an expression.
+    let own = settings.dead_letter_topic().replace('.', "[.]");
+    let mut ignored = vec![format!("^{own}$")];
+    ignored.extend(unless_named(dead_letters::DEFAULT_PREFIX));
 
-    let is_internal = |topic: &String| topic.trim_start_matches('^').starts_with("__");
-    if !settings.topics.iter().any(is_internal) {
-        ignored.push(INTERNAL.to_owned());
+    match settings.property(BLACKLIST) {
+        Some("") => {}
+        Some(list) => ignored.push(list.to_owned()),
+        None => ignored.extend(unless_named(INTERNAL_PREFIX)),
     }
     ignored
 }

@@ -17,12 +17,17 @@ pub(super) struct Producer {
 }
 
 impl Producer {
-    pub(super) fn new(settings: &KafkaSettings) -> Result<Self, KafkaError> {
+    /// Creates a producer with further defaults, which the operator can override.
+    pub(super) fn new(
+        settings: &KafkaSettings,
+        defaults: &[(&str, &str)],
+    ) -> Result<Self, KafkaError> {
         // Keys get the same partitions as with clients in Java.
-        let mut config = settings.client(&[
+        let common = [
             ("partitioner", "murmur2_random"),
             ("message.timeout.ms", "30000"),
-        ]);
+        ];
+        let mut config = settings.client(&[&common, defaults].concat());
         config.set("enable.idempotence", "true");
 
         let client = Lock::new(config.create_with_context(ErrorLog::default())?);

@@ -185,7 +185,8 @@ impl Backlog {
         self.evicted.start = self.evicted.start.max(end);
     }
 
-    /// Makes this bridge the reader. Returns the number of evicted messages that may not be pushed.
+    /// Makes this bridge the reader. Returns the number of messages that it has removed, and that
+    /// may not be pushed.
     pub(super) fn take_over(&mut self) -> u64 {
         self.is_read = true;
 
@@ -196,12 +197,12 @@ impl Backlog {
             .filter(|(_, entry)| !entry.has_place)
             .map(|(n, _)| *n)
             .collect();
-        for number in unplaced {
-            self.settle(number);
+        for number in &unplaced {
+            self.settle(*number);
         }
 
         let evicted = std::mem::take(&mut self.evicted);
-        evicted.end.saturating_sub(evicted.start)
+        evicted.end.saturating_sub(evicted.start) + unplaced.len() as u64
     }
 
     /// Leaves the messages to another bridge.
@@ -283,7 +284,7 @@ mod tests {
             mark: "a".into(),
             count: 50,
         });
-        backlog.take_over();
+        assert_eq!(backlog.take_over(), 1);
         assert_eq!(identities(&backlog), ["b\n0"]);
     }
 

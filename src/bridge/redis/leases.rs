@@ -2,7 +2,8 @@
 //!
 //! Redis gives the entries of a consumer group to any of its consumers, which would mix up the
 //! messages of a user. So a whole source belongs to one bridge, and several bridges share the
-//! sources. When a bridge dies, others take over its sources after its lease.
+//! sources. When a bridge dies, others take over its sources after its lease. The lease also
+//! carries the bridge's [`Fingerprint`] for each source.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use switchboard_wire::http::hex;
 use tokio::time::Instant;
 
 use super::server::{Connection, RedisServer};
+use crate::fingerprint::Fingerprint;
 
 /// Lease of a bridge. A dead one is replaced after this time.
 pub(super) const LEASE: Duration = Duration::from_secs(5);
@@ -39,6 +41,7 @@ impl LeaseEnd {
 pub(super) struct SourceUse<'a> {
     pub(super) name: &'a str,
     pub(super) is_read: bool,
+    pub(super) fingerprint: Fingerprint,
 }
 
 /// Sources that this bridge owns, and the fair number for one bridge.
@@ -46,6 +49,8 @@ pub(super) struct SourceUse<'a> {
 pub(super) struct Share {
     pub(super) fair: usize,
     pub(super) own: Vec<String>,
+    /// Source that another bridge serves with other rules. This bridge then owns none.
+    pub(super) contested: Option<String>,
     /// End of the lease.
     until: Instant,
 }
@@ -56,7 +61,7 @@ pub(super) struct Leases {
     connection: Option<Connection>,
     /// Random id of this bridge. Its prefix is part of the protocol between bridges.
     id: String,
-    keys: [String; 3],
+    keys: [String; 4],
     pub(super) end: LeaseEnd,
 }
 
@@ -68,8 +73,8 @@ impl Leases {
         // Bridges with other sources take no part in the division of these.
         let peers = hex(&Sha256::digest(sorted.join("\n"))[..8]);
         // Keys with equal braces are on the same node of a Redis cluster.
-        let keys =
-            ["bridges", "owners", &peers].map(|name| format!("{{switchboard:{group}}}:{name}"));
+        let keys = ["bridges", "owners", &peers, "claims"]
+            .map(|name| format!("{{switchboard:{group}}}:{name}"));
 
         Self {
             server,
@@ -86,9 +91,10 @@ impl Leases {
         let answer = self.run(LEASE, sources).await?;
 
         let mut parts = answer.into_iter();
-        let fair = match parts.next() {
-            Some(Value::Int(fair)) => usize::try_from(fair).unwrap_or(1),
-            _ => 1,
+        let (fair, contested) = match parts.next() {
+            Some(Value::Int(fair)) => (usize::try_from(fair).unwrap_or(1), None),
+            Some(source) => (0, Some(redis::from_redis_value(source)?)),
+            None => (1, None),
         };
         let own = parts
             .filter_map(|source| redis::from_redis_value(source).ok())
@@ -97,6 +103,7 @@ impl Leases {
         Ok(Share {
             fair,
             own,
+            contested,
             until: began + LEASE,
         })
     }
@@ -125,7 +132,10 @@ impl Leases {
             .arg(&self.id)
             .arg(lease.as_millis().to_string());
         for source in sources {
-            script.arg(source.name).arg(u8::from(source.is_read));
+            script
+                .arg(source.name)
+                .arg(u8::from(source.is_read))
+                .arg(source.fingerprint.to_string());
         }
 
         let answer = connection.send(&script).await?;

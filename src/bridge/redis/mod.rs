@@ -32,8 +32,9 @@ use tokio_util::sync::CancellationToken;
 pub use server::RedisServer;
 
 use crate::changes;
-use crate::delivery::{DeadLetter, DeadLetterFn, Deliveries, DeliveryLimits};
-use crate::error::{BrokerError, explained};
+use crate::delivery::{DeadLetter, DeadLetterFn, Deliveries, DeliveryLimits, Sink};
+use crate::error::{BrokerError, Conflict, explained};
+use crate::fingerprint::{ConflictWait, Fingerprint};
 use crate::health::PartHealth;
 use crate::message::Content;
 use crate::tasks::{Tasks, supervise};
@@ -41,7 +42,7 @@ use crate::{Bridge, DRAIN_TIMEOUT};
 use change_stream::ChangeStream;
 use channel::ChannelReader;
 use group::Group;
-use leases::{Leases, RENEW_EVERY, Share, SourceUse};
+use leases::{LEASE, Leases, RENEW_EVERY, Share, SourceUse};
 use server::Connection;
 use subscription::Subscription;
 
@@ -58,7 +59,7 @@ pub struct RedisSettings {
     pub group: String,
     /// Whether a new consumer group begins with the oldest entry instead of the next.
     pub from_start: bool,
-    /// Stream for dead letters.
+    /// Stream for dead letters, instead of the group's own.
     pub dead_letters: Option<String>,
     /// Stream for changes.
     pub changes_to: Option<String>,
@@ -114,9 +115,15 @@ impl RedisSettings {
         all.map(|source| (source.name(), source)).collect()
     }
 
+    /// Stream of dead letters. The default is among the keys that the bridge needs anyway.
+    fn dead_letter_key(&self) -> String {
+        let default = || format!("{{switchboard:{}}}:dead", self.group);
+        self.dead_letters.clone().unwrap_or_else(default)
+    }
+
     /// Function that stores dead letters.
-    fn dead_letter_fn(&self) -> Option<DeadLetterFn> {
-        let key: Arc<str> = self.dead_letters.as_deref()?.into();
+    fn dead_letter_fn(&self) -> DeadLetterFn {
+        let key: Arc<str> = self.dead_letter_key().into();
         let connection = Arc::<Mutex<Option<Connection>>>::default();
         // Each letter is repeated by itself, and a server that is out of memory refuses all of
         // them.
@@ -124,7 +131,7 @@ impl RedisSettings {
         let server = self.server.clone();
         let entries_max = self.entries_max;
 
-        Some(Arc::new(move |letter| {
+        Arc::new(move |letter| {
             let key = Arc::clone(&key);
             let connection = Arc::clone(&connection);
             let server = server.clone();
@@ -139,7 +146,7 @@ impl RedisSettings {
                 Ok(())
             };
             async move { Ok(server::limited(&attempts, stored).await?) }.boxed()
-        }))
+        })
     }
 }
 
@@ -216,6 +223,27 @@ impl SourceReaders {
         });
     }
 
+    /// Starts the readers that the share lacks, each with the work that `read` returns.
+    fn start_own(
+        &mut self,
+        sources: &BTreeMap<String, Source>,
+        share: &Share,
+        read: impl Fn(&Source, CancellationToken) -> BoxFuture<'static, ()>,
+    ) {
+        for (name, source) in sources {
+            let is_own = share.own.contains(name);
+            if is_own && !self.sources.contains_key(name) {
+                let stop = CancellationToken::new();
+                let task = self.tasks.spawn(read(source, stop.clone()));
+                self.sources
+                    .insert(name.clone(), ReaderHandle { stop, task });
+            }
+            if let Source::Stream(group) = source {
+                group.is_read.store(is_own, Ordering::Relaxed);
+            }
+        }
+    }
+
     /// Stops one reader if this bridge has too many, so that a new bridge gets a part of the work.
     fn shed(&self, share: &Share) {
         let mut staying = self
@@ -249,6 +277,11 @@ pub(crate) async fn run(
     bridge: Bridge,
     stop: CancellationToken,
 ) -> Result<(), BrokerError> {
+    let dead_letters = settings.dead_letter_key();
+    if settings.streams.contains(&dead_letters) {
+        return Err(BrokerError::ReadsDeadLetters(dead_letters));
+    }
+
     let health = bridge.health.part(format!("Redis {}", settings.server));
     let sources = Arc::new(settings.sources());
     let observing = observe(&settings.server, &sources, &bridge);
@@ -257,79 +290,72 @@ pub(crate) async fn run(
     };
 
     let reading = read_share(&settings, &sources, &bridge, &health, &stop);
-    supervise(&mut observers, reading).await
+    Ok(supervise(&mut observers, reading).await??)
 }
 
 /// Reads the sources for which this bridge has the lease until `stop`, and then hands them over.
+///
+/// # Errors
+/// When a bridge with other rules stays in the group.
 async fn read_share(
     settings: &RedisSettings,
     sources: &BTreeMap<String, Source>,
     bridge: &Bridge,
     health: &PartHealth,
     stop: &CancellationToken,
-) {
+) -> Result<(), Conflict> {
     let names: Vec<String> = sources.keys().cloned().collect();
     let mut leases = Leases::new(settings.server.clone(), &settings.group, &names);
-    let store_dead_letter = settings.dead_letter_fn();
+    let sink = bridge.sink(&settings.dead_letter_key(), settings.dead_letter_fn());
+    let mut conflict = ConflictWait::new(LEASE);
     let mut running = SourceReaders {
         tasks: JoinSet::new(),
         sources: BTreeMap::new(),
     };
+    let mut used = Vec::new();
 
-    loop {
+    while let Some(destination) = stop.run_until_cancelled(bridge.api.destination()).await {
         let has_panicked = running.reap();
         gauge!("switchboard_bridge_sources")
             .set(u32::try_from(running.sources.len()).unwrap_or(u32::MAX));
 
-        let used = uses(&names, &running);
+        used = uses(settings, sources, bridge, &running, destination.as_deref());
         match leases.renew(&used).await {
             Ok(share) => {
                 running.abort_lost(&share);
                 leases.extend(&share);
-
-                for (name, source) in sources.iter() {
-                    let is_own = share.own.contains(name);
-                    if is_own && !running.sources.contains_key(name) {
-                        let own = CancellationToken::new();
-                        let task = running.tasks.spawn(run_source(
-                            settings,
-                            source,
-                            bridge,
-                            store_dead_letter.clone(),
-                            &leases,
-                            own.clone(),
-                        ));
-                        running
-                            .sources
-                            .insert(name.clone(), ReaderHandle { stop: own, task });
-                    }
-                    if let Source::Stream(group) = source {
-                        group.is_read.store(is_own, Ordering::Relaxed);
-                    }
-                }
+                running.start_own(sources, &share, |source, stop| {
+                    run_source(settings, source, bridge, sink.clone(), &leases, stop)
+                });
                 running.shed(&share);
 
-                if has_panicked {
+                if let Some(subject) = share.contested {
+                    let group = settings.group.clone();
+                    health.fails(&conflict.note(Conflict { group, subject })?);
+                } else if has_panicked {
                     health.fails("a source has panicked");
                 } else {
+                    conflict.end();
                     health.works();
                 }
             }
             Err(error) => health.fails(&explained(&error)),
         }
 
-        let pause = tokio::time::sleep(RENEW_EVERY);
-        if stop.run_until_cancelled(pause).await.is_none() {
-            break;
-        }
+        stop.run_until_cancelled(tokio::time::sleep(RENEW_EVERY))
+            .await;
     }
 
     running.finish().await;
     // Without this answer others wait for the end of the lease.
-    let has_successor = leases.leave(&uses(&names, &running)).await.unwrap_or(false);
-    if has_successor {
-        return;
+    let has_successor = leases.leave(&used).await.unwrap_or(false);
+    if !has_successor {
+        report_backlogs(sources);
     }
+    Ok(())
+}
+
+fn report_backlogs(sources: &BTreeMap<String, Source>) {
     for subscription in subscriptions(sources) {
         let count = subscription.backlog.lock().len();
         if count > 0 {
@@ -390,14 +416,26 @@ async fn observe(
     tasks
 }
 
-fn uses<'a>(names: &'a [String], running: &SourceReaders) -> Vec<SourceUse<'a>> {
-    names
-        .iter()
-        .map(|name| SourceUse {
-            name,
-            is_read: running.sources.contains_key(name),
-        })
-        .collect()
+fn uses<'a>(
+    settings: &RedisSettings,
+    sources: &'a BTreeMap<String, Source>,
+    bridge: &Bridge,
+    running: &SourceReaders,
+    destination: Option<&str>,
+) -> Vec<SourceUse<'a>> {
+    let rules = bridge.rules.description(&settings.dead_letter_key());
+    let of_messages = Fingerprint::new(&rules, destination);
+    let of_changes = Fingerprint::new(&bridge.changes.filter.description(), destination);
+
+    let source_use = |(name, source): (&'a String, &Source)| SourceUse {
+        name,
+        is_read: running.sources.contains_key(name),
+        fingerprint: match source {
+            Source::Channel(_) | Source::Stream(_) => of_messages.clone(),
+            Source::Changes(_) => of_changes.clone(),
+        },
+    };
+    sources.iter().map(source_use).collect()
 }
 
 /// Work of one source until `stop`.
@@ -405,12 +443,11 @@ fn run_source(
     settings: &RedisSettings,
     source: &Source,
     bridge: &Bridge,
-    store_dead_letter: Option<DeadLetterFn>,
+    sink: Sink,
     leases: &Leases,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let server = settings.server.clone();
-    let sink = bridge.sink(store_dead_letter);
     let limits = settings.limits();
 
     match source {

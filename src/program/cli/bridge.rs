@@ -137,13 +137,14 @@ pub struct CommonArgs {
     /// Choice about storing.
     #[command(flatten)]
     pub storing: StoreArgs,
-    /// Consumer group. Bridges of one group share the work
+    /// Consumer group. Bridges of one group share the work, and need the same rules for a source
     #[arg(long, value_name = "NAME", default_value = "switchboard")]
     pub group: String,
     /// Begin a new consumer group with the oldest message instead of the next
     #[arg(long)]
     pub from_start: bool,
-    /// Stream or topic for messages that can't be delivered
+    /// Stream or topic for messages that can't be delivered [default: `{switchboard:GROUP}:dead` in
+    /// Redis, `switchboard-dead-GROUP` in Kafka]
     #[arg(long, value_name = "NAME")]
     pub dead_letters: Option<String>,
     /// Changes.
@@ -206,7 +207,12 @@ pub(super) async fn run(args: &BridgeArgs) -> Result<(), CommandError> {
     net::raise_open_files_limit();
 
     let client = http::for_bridge(&common.api)?;
-    let bridge = Bridge::new(client, common.rules(), common.changes.request());
+    let bridge = Bridge::new(
+        client,
+        common.api.app(),
+        common.rules(),
+        common.changes.request(),
+    );
 
     let shutdown = Shutdown::default();
     let mut tasks = housekeeping(&shutdown);

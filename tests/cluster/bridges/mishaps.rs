@@ -12,7 +12,7 @@ use crate::session_streams::process::Stream;
 const NEW_ORDERS: &[&str] = ORDERS.split_last().unwrap().1;
 
 /// Waits until a bridge is not ready for this reason.
-async fn unready(cluster: &Cluster, bridge: &Process, why: &str) {
+pub(super) async fn unready(cluster: &Cluster, bridge: &Process, why: &str) {
     eventually(why, async || {
         let ready = cluster.http.try_get(&metrics(bridge), "/readyz").await?;
         (ready.status == 503 && ready.body["reason"].as_str()?.contains(why)).then_some(())

@@ -2,7 +2,9 @@
 
 mod failures;
 mod gathering;
+mod groups;
 mod mishaps;
+mod refusals;
 mod restarts;
 mod servers;
 mod stalled;

@@ -18,18 +18,6 @@ const WRITERS: &str = "switchboard-changes-presence";
 const BEYOND: i64 = 1_000;
 
 impl World {
-    fn group_client(&self, group: &str) -> BaseConsumer {
-        self.client().set("group.id", group).create().unwrap()
-    }
-
-    fn committed(&self, group: &str, topic: &str) -> TopicPartitionList {
-        let mut all = TopicPartitionList::new();
-        all.add_partition_range(topic, 0, PARTITIONS - 1);
-        self.group_client(group)
-            .committed_offsets(all, PATIENCE)
-            .unwrap()
-    }
-
     /// Commits these partitions with their metadata, as if they had lost their last records.
     fn commit_beyond_the_end(&self, group: &str, mut places: TopicPartitionList) {
         places.set_all_offsets(Offset::Offset(BEYOND)).unwrap();
@@ -41,7 +29,7 @@ impl World {
     /// Waits until the group has this offset in some partition.
     async fn expect_commit(&self, group: &str, offset: i64) {
         let is_committed = async || {
-            let offsets = self.committed(group, TOPIC).to_topic_map();
+            let offsets = self.committed(group, TOPIC, PARTITIONS).to_topic_map();
             offsets
                 .into_values()
                 .find(|own| *own == Offset::Offset(offset))
@@ -187,7 +175,7 @@ async fn an_offset_beyond_the_end_repeats_no_record() {
     };
     let mut ann = world.connect("ann").await;
     world.produce(&["ann"], 0..5).await;
-    world.commit_beyond_the_end(READERS, world.committed(READERS, TOPIC));
+    world.commit_beyond_the_end(READERS, world.committed(READERS, TOPIC, PARTITIONS));
 
     let (_stop, _running, health) = world.observed_bridge(world.reading());
     ready(&health).await;
@@ -215,7 +203,7 @@ async fn a_shortened_partition_goes_on_with_its_first_new_record() {
 
     // Once a group has had members, the mock brokers take commits only from these.
     let group = "restored";
-    world.commit_beyond_the_end(group, world.committed(READERS, TOPIC));
+    world.commit_beyond_the_end(group, world.committed(READERS, TOPIC, PARTITIONS));
     world.poison(2).await;
     let _bridge = world.bridge(KafkaSettings {
         group: group.into(),
@@ -258,7 +246,7 @@ async fn a_stopped_bridge_commits_its_mark_and_a_shortened_topic_gets_a_gap() {
     stop.cancel();
     running.await.unwrap().unwrap();
 
-    let places = world.committed(WRITERS, "presence");
+    let places = world.committed(WRITERS, "presence", PARTITIONS);
     let offsets = places.to_topic_map().into_values();
     assert_eq!(offsets.filter_map(Offset::to_raw).sum::<i64>(), 2);
 

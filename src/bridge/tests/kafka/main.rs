@@ -6,8 +6,11 @@
 #![expect(clippy::unwrap_used, reason = "in a test, a panic is the verdict")]
 
 mod broker;
+mod dead_letters;
 mod faults;
+mod groups;
 mod raw;
+mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -170,6 +173,18 @@ impl World {
         config
     }
 
+    fn group_client(&self, group: &str) -> BaseConsumer {
+        self.client().set("group.id", group).create().unwrap()
+    }
+
+    fn committed(&self, group: &str, topic: &str, partitions: i32) -> TopicPartitionList {
+        let mut all = TopicPartitionList::new();
+        all.add_partition_range(topic, 0, partitions - 1);
+        self.group_client(group)
+            .committed_offsets(all, PATIENCE)
+            .unwrap()
+    }
+
     fn admin(&self) -> AdminClient<DefaultClientContext> {
         self.client().create().unwrap()
     }
@@ -293,7 +308,7 @@ impl World {
             from: None,
         };
         let client = switchboard_client::Client::new(&self.api).unwrap();
-        let bridge = Bridge::new(client, rules, changes);
+        let bridge = Bridge::new(client, None, rules, changes);
         let stop = CancellationToken::new();
         let health = bridge.health().clone();
         let running = BRIDGES.spawn(bridge.run(Broker::Kafka(settings), stop.clone()));
