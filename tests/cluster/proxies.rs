@@ -4,6 +4,7 @@
 mod credentials;
 mod leases;
 pub mod programs;
+mod reloads;
 
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use futures_util::future::join_all;

@@ -5,20 +5,58 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
 use switchboard_runtime::platform::PortReservation;
 use tokio::net::TcpStream;
 
 use crate::harness::packages::project_file;
-use crate::harness::{Cluster, eventually, reserve_port};
+use crate::harness::{Cluster, eventually, in_time, reserve_port};
 
 /// Configuration of a proxy for two gateways.
 pub struct Configuration {
     pub name: &'static str,
-    program: &'static str,
+    program: Program,
     source: Source,
+}
+
+#[derive(Clone, Copy)]
+enum Program {
+    Nginx,
+    Haproxy,
+    Caddy,
+    Apache,
+}
+
+impl Program {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Nginx => "nginx",
+            Self::Haproxy => "haproxy",
+            Self::Caddy => "caddy",
+            Self::Apache => "apache2",
+        }
+    }
+
     /// Adds what the main file of an installation has, and returns the command. Gets the folder of
     /// the proxy, with the file `conf`.
-    command: fn(&Path) -> Command,
+    fn command(self, folder: &Path) -> Command {
+        match self {
+            Self::Nginx => nginx(folder),
+            Self::Haproxy => haproxy(folder),
+            Self::Caddy => caddy(folder),
+            Self::Apache => apache(folder),
+        }
+    }
+
+    /// Text in the log for each start and each reload.
+    fn load_message(self) -> &'static str {
+        match self {
+            Self::Nginx => "start worker processes",
+            Self::Haproxy => "Loading success",
+            Self::Caddy => "autosaved config",
+            Self::Apache => "resuming normal operations",
+        }
+    }
 }
 
 enum Source {
@@ -32,22 +70,26 @@ enum Source {
 
 pub const NGINX: Configuration = Configuration {
     name: "nginx",
-    program: "nginx",
+    program: Program::Nginx,
     source: Source::Manual,
-    command: nginx,
 };
 
 pub const HAPROXY: Configuration = Configuration {
     name: "haproxy",
-    program: "haproxy",
+    program: Program::Haproxy,
     source: Source::Manual,
-    command: haproxy,
+};
+
+pub const APACHE: Configuration = Configuration {
+    name: "apache",
+    program: Program::Apache,
+    source: Source::Manual,
 };
 
 /// Service of Kubernetes before a probe has failed: each connection goes to a random gateway.
 pub const RANDOM: Configuration = Configuration {
     name: "random",
-    program: "haproxy",
+    program: Program::Haproxy,
     source: Source::Text(
         "listen api
             bind :80
@@ -60,7 +102,6 @@ pub const RANDOM: Configuration = Configuration {
             server gw-1 10.0.0.21:8100 weight 256
             server gw-2 10.0.0.22:8100 weight 256\n",
     ),
-    command: haproxy,
 };
 
 pub const ALL: [Configuration; 6] = [
@@ -68,33 +109,26 @@ pub const ALL: [Configuration; 6] = [
     HAPROXY,
     Configuration {
         name: "compose",
-        program: "haproxy",
+        program: Program::Haproxy,
         source: Source::Compose,
-        command: haproxy,
     },
     Configuration {
         name: "tcp",
-        program: "haproxy",
+        program: Program::Haproxy,
         source: Source::Tcp,
-        command: haproxy,
     },
     Configuration {
         name: "caddy",
-        program: "caddy",
+        program: Program::Caddy,
         source: Source::Manual,
-        command: caddy,
     },
-    Configuration {
-        name: "apache",
-        program: "apache2",
-        source: Source::Manual,
-        command: apache,
-    },
+    APACHE,
 ];
 
 /// Proxy in front of a cluster. Dropping it stops the proxy.
 pub struct Proxy {
     pub name: &'static str,
+    program: Program,
     child: Child,
     pub clients: String,
     pub api: String,
@@ -109,15 +143,49 @@ impl Proxy {
             .map(|name| fs::read_to_string(self.folder.join(name)).unwrap_or_default())
             .concat()
     }
+
+    /// Reloads the configuration as `systemctl reload` does, and waits until it applies.
+    pub async fn reload(&self) {
+        let loads = || self.logs().matches(self.program.load_message()).count();
+        let before = eventually("the proxy has started", async || {
+            Some(loads()).filter(|count| *count > 0)
+        })
+        .await;
+
+        match self.program {
+            Program::Nginx => self.signal(Signal::HUP),
+            Program::Haproxy => self.signal(Signal::USR2),
+            Program::Apache => self.signal(Signal::USR1),
+            Program::Caddy => reload_caddy(&self.folder).await,
+        }
+
+        eventually(&format!("{} reloads", self.name), async || {
+            (loads() > before).then_some(())
+        })
+        .await;
+    }
+
+    /// Number of the child processes.
+    pub fn workers(&self) -> usize {
+        let pid = self.child.id();
+        let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap();
+        children.split_whitespace().count()
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
+    }
 }
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        // SIGTERM also ends the child processes of the proxy.
+        // SIGTERM also ends the child processes. Caddy has none, and would wait for open streams.
+        let signal = match self.program {
+            Program::Caddy => Signal::KILL,
+            _ => Signal::TERM,
+        };
         if let Ok(None) = self.child.try_wait() {
-            let _ = Command::new("kill")
-                .arg(self.child.id().to_string())
-                .status();
+            self.signal(signal);
             let _ = self.child.wait();
         }
     }
@@ -127,7 +195,7 @@ impl Configuration {
     /// Starts the proxy, with replacements in its configuration. A missing program is skipped with
     /// a message.
     pub async fn start(&self, cluster: &Cluster, changes: &[(&str, &str)]) -> Option<Proxy> {
-        switchboard_test_kit::installed(self.program)?;
+        switchboard_test_kit::installed(self.program.name())?;
         let (folder, mut text) = (cluster.file(self.name), self.text());
         fs::create_dir(&folder).unwrap();
         for (old, new) in changes {
@@ -196,7 +264,7 @@ impl Configuration {
         )
         .unwrap();
         let log = fs::File::create(folder.join("log")).unwrap();
-        let mut command = (self.command)(folder);
+        let mut command = self.program.command(folder);
         let child = command
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
@@ -205,6 +273,7 @@ impl Configuration {
             .unwrap();
         Proxy {
             name: self.name,
+            program: self.program,
             child,
             clients: format!("127.0.0.1:{clients}"),
             api: format!("http://127.0.0.1:{api}"),
@@ -258,7 +327,10 @@ fn nginx(folder: &Path) -> Command {
     );
     rewrite(folder, |text| {
         let text = text.replace("/var/log/nginx", &folder.to_string_lossy());
-        format!("user root;\n{}", text.replace("http {", &own))
+        format!(
+            "user root;\nerror_log stderr notice;\n{}",
+            text.replace("http {", &own)
+        )
     });
     let mut command = Command::new("nginx");
     let pid = format!("daemon off; pid {};", folder.join("pid").display());
@@ -273,22 +345,34 @@ fn nginx(folder: &Path) -> Command {
 
 fn haproxy(folder: &Path) -> Command {
     let mut command = Command::new("haproxy");
-    command.args(["-db", "-f"]).arg(folder.join("conf"));
+    command.args(["-W", "-db", "-f"]).arg(folder.join("conf"));
     command
 }
 
 fn caddy(folder: &Path) -> Command {
-    // Two instances could not share the administrative listener, and open streams delay the end.
+    // Two instances could not share the usual administrative listener.
+    let admin = folder.join("admin");
     rewrite(folder, |text| {
         let rest = text
             .trim_start()
             .strip_prefix('{')
             .expect("the global options come first");
-        format!("{{\n\tadmin off\n\tgrace_period 1ms{rest}")
+        format!("{{\n\tadmin unix/{}{rest}", admin.display())
     });
+    caddy_verb(folder, "run")
+}
+
+async fn reload_caddy(folder: &Path) {
+    let mut command = tokio::process::Command::from(caddy_verb(folder, "reload"));
+    let ended = in_time("caddy reload", command.arg("--force").output()).await;
+    let output = ended.unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+fn caddy_verb(folder: &Path, verb: &str) -> Command {
     let mut command = Command::new("caddy");
     command
-        .args(["run", "--adapter", "caddyfile", "--config"])
+        .args([verb, "--adapter", "caddyfile", "--config"])
         .arg(folder.join("conf"));
     command
         .env("HOME", folder)
