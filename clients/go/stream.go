@@ -21,8 +21,7 @@ const (
 	// gets one tick, and so reads its socket before it believes the silence.
 	ticksPerHeartbeat = 4
 	silentTicks       = 10
-	// readBytesMax is far above any frame of a carrier.
-	readBytesMax    = 64 << 20
+	// readBufferBytes limits no frame: a response has the replies of any number of clients.
 	readBufferBytes = 32 << 10
 )
 
@@ -115,7 +114,6 @@ func (r *Registry) dial(way *route, within time.Duration) (*stream, *Error) {
 }
 
 func (s *stream) readHello(deadline time.Time) error {
-	s.socket.SetReadLimit(readBytesMax)
 	if err := s.socket.SetReadDeadline(deadline); err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import * as monitoring from './monitoring.js';
 import * as operators from './operators.js';
 import * as outages from './outages.js';
 import * as payloads from './payloads.js';
+import * as responses from './responses.js';
 import * as rooms from './rooms.js';
 import * as workers from './workers.js';
 
@@ -54,6 +55,7 @@ export const STEADY = new Map([
   ['limits', mistakes.limits],
   ['pattern', mistakes.pattern],
   ['awkward-payloads', payloads.awkwardPayloads],
+  ['large-response', responses.largeResponse],
   ['wrong-key', keys.wrongKey],
   ['apps', control.apps],
   ['members', members.firstAndLast],

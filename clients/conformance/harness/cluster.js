@@ -73,6 +73,7 @@ export class Cluster {
         lease: `${Math.min(2 * LEASE_MS, LEASE_MAX_MS)}ms`,
         // This leaves the open files to calls.
         'connections-max': 100,
+        'frame-bytes-max': '16MiB',
       }),
     );
     this.members = [...this.nodes, ...this.gateways];
@@ -96,14 +97,15 @@ export class Cluster {
   }
 
   /**
-   * URL at which a client with these claims connects to the first gateway.
+   * URL at which a client with these claims connects to a gateway.
    * @param {object} claims
+   * @param {string} gateway
    */
-  clientUrl(claims) {
+  clientUrl(claims, gateway) {
     const payload = { exp: Math.ceil(Date.now() / 1000) + TOKEN_SECONDS, ...claims };
     const parts = [{ alg: 'HS256' }, payload].map((part) => Buffer.from(JSON.stringify(part)).toString('base64url'));
     const signature = createHmac('sha256', this.#tokenSecret).update(parts.join('.')).digest('base64url');
-    const { hostname } = new URL(this.gateway('gw-1').api);
+    const { hostname } = new URL(this.gateway(gateway).api);
     return `ws://${hostname}:${PORTS.clients}/ws?token=${[...parts, signature].join('.')}`;
   }
 

@@ -11,13 +11,13 @@ export class GatewayClient {
   #socket;
 
   /**
-   * Connects a new user, and waits for its welcome. The socket closes with the trial.
+   * Connects, by default as a new user, and waits for the welcome. The socket ends with the trial.
    * @param {Trial} trial
-   * @param {object} [claims]
+   * @param {{ sub?: string, [claim: string]: unknown }} [claims]
    */
-  static async connect(trial, claims) {
-    const user = trial.name('user');
-    const socket = new WebSocket(`${trial.cluster.clientUrl({ sub: user, ...claims })}&calls=true`);
+  static async connect(trial, claims, gateway = 'gw-1') {
+    const user = claims?.sub ?? trial.name('user');
+    const socket = new WebSocket(`${trial.cluster.clientUrl({ ...claims, sub: user }, gateway)}&calls=true`);
     trial.signal.addEventListener('abort', () => socket.terminate());
 
     const client = new GatewayClient(user, socket);
@@ -33,7 +33,7 @@ export class GatewayClient {
    */
   constructor(user, socket) {
     this.user = user;
-    /** Reply to every call, as JSON. */
+    /** Reply to every call, and to every push that asks for one, as JSON. */
     this.reply = 'null';
     this.#socket = socket;
     socket.on('error', () => {}).on('message', (text) => this.#receive(JSON.parse(String(text))));
@@ -49,10 +49,11 @@ export class GatewayClient {
     this.#socket.send(withData({ type: 'publish', topic, event, ...options }, data));
   }
 
-  /** @param {{ type: string, id?: string }} frame */
-  #receive({ type, id }) {
+  /** @param {{ type: string, id?: string, seq?: number, ack?: boolean }} frame */
+  #receive({ type, id, seq, ack }) {
     if (type === 'ping') this.#socket.send('{"type":"pong"}');
     if (type === 'call') this.#socket.send(withData({ type: 'answer', re: id }, this.reply));
+    if (type === 'push' && ack) this.#socket.send(withData({ type: 'ack', seq }, this.reply));
   }
 }
 

@@ -3,7 +3,12 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { WebSocket, WebSocketServer } from 'ws';
 
-/** @import { AddressInfo } from 'node:net' */
+/**
+ * @import { IncomingHttpHeaders } from 'node:http'
+ * @import { AddressInfo } from 'node:net'
+ */
+
+const KEY_HEADERS = ['authorization', 'x-api-key'];
 
 /** Times in place of those in the frames. Frequent renewals tell a server of a drain soon. */
 const TIMES = new Map([
@@ -28,7 +33,7 @@ export class SteadyCarrier {
   /** @param {string} api */
   constructor(api) {
     this.#api = api;
-    this.#streams.on('connection', (socket) => this.#carry(socket));
+    this.#streams.on('connection', (socket, request) => this.#carry(socket, request.headers));
   }
 
   /**
@@ -40,9 +45,13 @@ export class SteadyCarrier {
     return `http://${host}:${/** @type {AddressInfo} */ (this.#listener.address()).port}`;
   }
 
-  /** @param {WebSocket} server which sends nothing before the gateway's `hello` */
-  #carry(server) {
-    const gateway = new WebSocket(`${this.#api}/v1/sessions:stream`);
+  /**
+   * @param {WebSocket} server which sends nothing before the gateway's `hello`
+   * @param {IncomingHttpHeaders} received
+   */
+  #carry(server, received) {
+    const headers = Object.fromEntries(Object.entries(received).filter(([name]) => KEY_HEADERS.includes(name)));
+    const gateway = new WebSocket(`${this.#api}/v1/sessions:stream`, { headers, maxPayload: 0 });
     forward(server, gateway);
     forward(gateway, server);
 

@@ -27,6 +27,7 @@ type command struct {
 	Event     string          `json:"event"`
 	Data      json.RawMessage `json:"data"`
 	Binary    []byte          `json:"data_b64"`
+	Ack       switchboard.Ack `json:"ack"`
 	WaitMs    int64           `json:"wait_ms"`
 	TimeoutMs int64           `json:"timeout_ms"`
 
@@ -92,7 +93,9 @@ func (c *client) begin(ctx context.Context, next command) func(done frame) error
 }
 
 func (c *client) beginPush(next command) func(done frame) error {
-	push := switchboard.Push{Event: next.Event, Data: next.Data}
+	push := switchboard.Push{
+		Event: next.Event, Data: next.Data, Ack: next.Ack, Timeout: time.Duration(next.TimeoutMs) * time.Millisecond,
+	}
 	if next.Binary != nil {
 		push.Data = next.Binary
 	}
@@ -105,8 +108,18 @@ func (c *client) beginPush(next command) func(done frame) error {
 			return err
 		}
 		done["outcome"] = result.Outcome
+		done["replies"] = countReplies(result.Results)
 		return nil
 	}
+}
+
+func countReplies(receipts []switchboard.Receipt) (count int) {
+	for _, receipt := range receipts {
+		if receipt.Reply != nil {
+			count++
+		}
+	}
+	return count
 }
 
 func (c *client) call(ctx context.Context, next command, done frame) error {

@@ -26,6 +26,7 @@ import switchboard.service.IncomingCall;
 import switchboard.service.Message;
 import switchboard.service.Policy;
 import switchboard.service.Push;
+import switchboard.service.PushResult;
 import switchboard.service.Receiver;
 import switchboard.service.RegisterOptions;
 import switchboard.service.Registration;
@@ -124,7 +125,7 @@ final class Peer implements Client.WithCalls {
                 yield CompletableFuture.completedFuture(null);
             }
             case "push" -> registry.push(receiverOf(command), pushOf(command))
-                    .thenAccept(result -> done.put("outcome", result.outcome().name().toLowerCase(Locale.ROOT)));
+                    .thenAccept(result -> describe(result, done));
             case "call" -> registry.call(command.path("user").asText(), callOf(command))
                     .thenAccept(result -> describe(result, done));
             case "serve" -> registry.mayServe(registration).thenAccept(may -> done.put("may", may));
@@ -159,7 +160,11 @@ final class Peer implements Client.WithCalls {
     private static Push pushOf(JsonNode command) {
         String base64 = command.path("data_b64").textValue();
         Object data = base64 == null ? command.get("data") : Base64.getDecoder().decode(base64);
-        return Push.of(command.path("event").textValue(), data);
+        Push push = Push.of(command.path("event").textValue(), data);
+        if (!command.has("ack")) {
+            return push;
+        }
+        return push.ack(Push.Ack.CLIENT).timeout(Duration.ofMillis(command.path("timeout_ms").asLong()));
     }
 
     private static Call callOf(JsonNode command) {
@@ -173,6 +178,11 @@ final class Peer implements Client.WithCalls {
         ObjectNode fields = JSON.valueToTree(status);
         done.set("status", fields.put("state", status.state().name().toLowerCase(Locale.ROOT)));
         done.set("events", JSON.valueToTree(List.copyOf(events)));
+    }
+
+    private static void describe(PushResult result, ObjectNode done) {
+        done.put("outcome", result.outcome().name().toLowerCase(Locale.ROOT));
+        done.put("replies", result.results().stream().filter(receipt -> receipt.reply() != null).count());
     }
 
     private static void describe(CallResult result, ObjectNode done) {

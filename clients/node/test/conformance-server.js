@@ -75,8 +75,8 @@ function clientOf(socket, answers) {
 }
 
 /** @param {any} command */
-function push({ user, connection, topic, topics, session, event, data, data_b64 }) {
-  const message = { event, data: data_b64 === undefined ? data : Buffer.from(data_b64, 'base64') };
+function push({ user, connection, topic, topics, session, event, data, data_b64, ack, timeout_ms: timeoutMs }) {
+  const message = { event, data: data_b64 === undefined ? data : Buffer.from(data_b64, 'base64'), ack, timeoutMs };
   if (user !== undefined) return registry.pushToUser(user, message);
   if (connection !== undefined) return registry.pushToConnection(connection, message);
   if (topic !== undefined) return registry.pushToTopic(topic, message);
@@ -96,8 +96,11 @@ async function run(socket, registration, command) {
       return (await registry.join(registration, command.topic)) ? {} : { error: 'closed or left' };
     case 'leave':
       return registry.leave(registration, command.topic);
-    case 'push':
-      return { outcome: (await push(command)).outcome };
+    case 'push': {
+      const result = await push(command);
+      const receipts = 'results' in result ? result.results : [];
+      return { outcome: result.outcome, replies: receipts.filter(({ reply }) => reply).length };
+    }
     case 'serve':
       return { may: await registry.mayServe(registration) };
     case 'status': {

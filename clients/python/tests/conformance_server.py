@@ -23,8 +23,10 @@ from switchboard_service import (
     HandlerError,
     IncomingCall,
     Message,
+    PushResult,
     Registration,
     Registry,
+    Sent,
     SwitchboardError,
     trace_of,
 )
@@ -128,7 +130,9 @@ async def carry_out(client: Client, registration: Registration, command: Json) -
             registry.leave(registration, command["topic"])
             return {}
         case "push":
-            return {"outcome": await push(command)}
+            pushed = await push(command)
+            receipts = pushed.results if isinstance(pushed, Sent) else []
+            return {"outcome": pushed.outcome, "replies": sum(receipt.reply is not None for receipt in receipts)}
         case "call":
             times = {name: command[f"{name}_ms"] / 1000 for name in ("wait", "timeout") if f"{name}_ms" in command}
             result = await registry.call(command["user"], command["event"], command.get("data"), **times)
@@ -150,13 +154,17 @@ def status() -> Json:
     return {re.sub("_(.)", lambda match: match[1].upper(), name): value for name, value in fields.items()}
 
 
-async def push(command: Json) -> str:
+async def push(command: Json) -> PushResult:
     data = base64.b64decode(command["data_b64"]) if "data_b64" in command else command.get("data")
-    options: Any = {"event": command["event"]} if "event" in command else {}
+    options: Any = {name: command[name] for name in ("event", "ack") if name in command}
+    if "timeout_ms" in command:
+        options["timeout"] = command["timeout_ms"] / 1000
+
     for kind in "user", "connection", "topic", "topics", "session":
         if kind in command:
-            return str((await getattr(registry, f"push_to_{kind}")(command[kind], data, **options)).outcome)
-    return (await registry.broadcast(data, **options)).outcome
+            result: PushResult = await getattr(registry, f"push_to_{kind}")(command[kind], data, **options)
+            return result
+    return await registry.broadcast(data, **options)
 
 
 async def welcome(client: Client, registration: Registration) -> None:

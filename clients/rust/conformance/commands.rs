@@ -33,6 +33,7 @@ pub(crate) struct Command {
     event: Option<String>,
     data: Option<Box<RawValue>>,
     data_b64: Option<String>,
+    ack: Option<String>,
     wait_ms: u64,
     timeout_ms: Option<u64>,
 
@@ -145,6 +146,12 @@ fn start_push(registry: &Registry, command: &Command) -> Outcome<PendingPush> {
     if let Some(event) = &command.event {
         push = push.event(event);
     }
+    if command.ack.is_some() {
+        push = push.wait_for_reply();
+    }
+    if let Some(ms) = command.timeout_ms {
+        push = push.wait_at_most(Duration::from_millis(ms));
+    }
 
     let names = command.topics.iter().flatten();
     let topics: Vec<_> = names.map(String::as_str).collect();
@@ -161,10 +168,13 @@ fn start_push(registry: &Registry, command: &Command) -> Outcome<PendingPush> {
 
 async fn push_outcome(pending: Outcome<PendingPush>) -> Outcome<Done> {
     let outcome = match pending?.await {
-        Ok(answer) => json!(answer.outcome),
-        Err(Error::Offline { .. }) => json!("offline"),
-        Err(Error::Unavailable { .. }) => json!("unavailable"),
-        Err(Error::Unknown { .. }) => json!("unknown"),
+        Ok(answer) => {
+            let replies = answer.results.iter().filter(|one| one.reply.is_some());
+            return Ok(json!({"outcome": answer.outcome, "replies": replies.count()}).into());
+        }
+        Err(Error::Offline { .. }) => "offline",
+        Err(Error::Unavailable { .. }) => "unavailable",
+        Err(Error::Unknown { .. }) => "unknown",
         Err(refusal) => return Err(refusal.into()),
     };
     Ok(json!({"outcome": outcome}).into())

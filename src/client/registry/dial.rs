@@ -205,7 +205,11 @@ impl Gateway {
         let mut request = (&self.stream_uri).into_client_request()?;
         request.headers_mut().extend(self.headers.clone());
 
-        let config = WebSocketConfig::default().read_buffer_size(READ_BUFFER_BYTES);
+        // A response has the replies of any number of clients, so its size has no limit.
+        let config = WebSocketConfig::default()
+            .read_buffer_size(READ_BUFFER_BYTES)
+            .max_frame_size(None)
+            .max_message_size(None);
         let (socket, _) = client_async_with_config(request, transport, Some(config)).await?;
         Ok(socket)
     }

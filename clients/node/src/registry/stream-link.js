@@ -99,7 +99,8 @@ export class StreamLink {
     this.#cluster = cluster;
     this.#identity = identity;
     this.#reattachMs = reattachMs;
-    this.#options = { headers, ca, perMessageDeflate: false, skipUTF8Validation: true };
+    // A response has the replies of any number of clients, so its size has no limit.
+    this.#options = { headers, ca, maxPayload: 0, perMessageDeflate: false, skipUTF8Validation: true };
     this.#targets = cluster.endpoints.map((endpoint) => ({ endpoint, addresses: new Addresses(endpoint.isPrivateOnly) }));
     this.#next = Math.floor(Math.random() * this.#targets.length);
     this.#pushes = new StreamPushes(log, cluster);

@@ -25,9 +25,6 @@ from ._addresses import Address, Attempt
 from ._errors import EXCERPT_MAX, FOREIGN_CODES, SwitchboardError, error_of
 from ._failover import Endpoint
 
-MESSAGE_BYTES_MAX = 32 << 20
-"""Maximum size of an incoming message. The default of `websockets` is below that of a push."""
-
 WRITE_DELAY = 0.05
 """Time for which a message that can wait stays in the buffer, in seconds."""
 
@@ -66,7 +63,8 @@ class WebSocket(asyncio.Protocol):
         self._on_message = on_message
         self._on_close = on_close
 
-        self._protocol = ClientProtocol(self._uri, max_size=MESSAGE_BYTES_MAX, logger=_logger)
+        # A response has the replies of any number of clients, so its size has no limit.
+        self._protocol = ClientProtocol(self._uri, max_size=None, logger=_logger)
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
         self._fragments: list[Frame] = []

@@ -8,11 +8,11 @@ import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import java.util.concurrent.CompletionStage;
 
-/** Frames of a session stream, joined from the parts in which {@code HttpClient} reads them. */
+/**
+ * Frames of a session stream, joined from the parts in which {@code HttpClient} reads them. Their
+ * size has no limit, because a response has the replies of any number of clients.
+ */
 final class Frames implements WebSocket.Listener {
-    /** Limit for a peer that is no carrier. Those of a carrier are far below it. */
-    private static final int BYTES_MAX = 64 << 20;
-
     private static final int CODE_ABNORMAL = 1006;
 
     /** Receiver of the events, on a thread of the HTTP client. */
@@ -53,7 +53,7 @@ final class Frames implements WebSocket.Listener {
 
     @Override
     public CompletionStage<?> onText(WebSocket socket, CharSequence part, boolean isLast) {
-        heard(text.length() + part.length());
+        heardAt = Threads.now();
         text.append(part);
 
         if (isLast) {
@@ -66,7 +66,7 @@ final class Frames implements WebSocket.Listener {
 
     @Override
     public CompletionStage<?> onBinary(WebSocket socket, ByteBuffer part, boolean isLast) {
-        heard(binary.size() + part.remaining());
+        heardAt = Threads.now();
         byte[] bytes = new byte[part.remaining()];
         part.get(bytes);
         binary.writeBytes(bytes);
@@ -93,13 +93,6 @@ final class Frames implements WebSocket.Listener {
     @Override
     public void onError(WebSocket socket, Throwable error) {
         handler.ended(CODE_ABNORMAL, Cluster.describe(error));
-    }
-
-    private void heard(int size) {
-        heardAt = Threads.now();
-        if (size > BYTES_MAX) {
-            throw new IllegalStateException("a frame exceeds " + BYTES_MAX + " bytes");
-        }
     }
 
     private void pass(String json, byte[] payload) {
