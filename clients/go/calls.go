@@ -36,7 +36,7 @@ type Call struct {
 	Event string
 	// Data is any value with a JSON form, but no []byte.
 	Data any
-	// Devices limits the call to a connection of these devices. An empty list means any device.
+	// Devices limits the call to a connection of these devices, as in a [Push].
 	Devices []string
 	// Wait is the maximum wait for a connection of the user, up to 5 minutes.
 	Wait time.Duration
@@ -132,7 +132,7 @@ func (c Call) body(to Receiver) (callBody, *Error) {
 
 	timeout := millis(orDefault(c.Timeout, defaultCallTimeout))
 	body := callBody{Event: c.Event, Data: data, Devices: c.Devices, TimeoutMs: timeout}
-	return body, firstError(to.check(), checkName("Event", c.Event, nameBytesMax))
+	return body, firstError(to.check(), checkName("Event", c.Event, nameBytesMax), checkFilter("Devices", c.Devices))
 }
 
 // sendAtMostOnce starts no attempt after the deadline.

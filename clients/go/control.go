@@ -13,7 +13,7 @@ type DisconnectOptions struct {
 	Code int
 	// Reason is a text for the client, of at most 123 bytes.
 	Reason string
-	// Devices limits the disconnect to these devices. An empty list means every device.
+	// Devices limits the disconnect to these devices, as in a [Push].
 	Devices []string
 	// Except lists the IDs of connections that stay open.
 	Except []string
@@ -57,7 +57,8 @@ type SubscriptionRefusal struct {
 func (s *Service) Disconnect(
 	ctx context.Context, user string, options DisconnectOptions,
 ) (result DisconnectResult, err error) {
-	if failure := firstError(ToUser(user).check(), checkTimeout(options.Timeout)); failure != nil {
+	failure := firstError(ToUser(user).check(), checkTimeout(options.Timeout), checkFilter("Devices", options.Devices))
+	if failure != nil {
 		return result, failure
 	}
 

@@ -64,6 +64,15 @@ func checkNames(field string, names []string, bytesMax int) *Error {
 	return nil
 }
 
+// checkFilter refuses a list that would limit a request to nothing, because the request would go
+// out without that list, and so without any limit.
+func checkFilter[T any](field string, list []T) *Error {
+	if list != nil && len(list) == 0 {
+		return errorf(CodeBadRequest, "%s: the list is empty; skip the call, or pass nil for all", field)
+	}
+	return nil
+}
+
 func checkOptionalName(field, name string, bytesMax int) *Error {
 	if len(name) > bytesMax {
 		return errorf(CodeBadRequest, "%s: %.32q is too long: %d bytes; at most %d", field, name, len(name), bytesMax)

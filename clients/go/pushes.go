@@ -34,11 +34,12 @@ type Push struct {
 	TTL time.Duration
 	// Store says whether the message is stored. With nil, the rule of a topic decides.
 	Store *bool
-	// Devices limits the push to these devices. An empty list means every device.
+	// Devices limits the push to these devices. nil means all, and an empty list is refused. So begin
+	// a computed list with []string{}.
 	Devices []string
 	// Except lists the IDs of connections that do not get the message.
 	Except []string
-	// RatePerSecond paces a push to many connections with AckNone.
+	// RatePerSecond paces a push to one topic or to all, with AckNone.
 	RatePerSecond int
 	// IdempotencyKey lets the application repeat the push. By default each push has a random one.
 	IdempotencyKey string
@@ -137,6 +138,9 @@ func (p Push) body(to receiverFields) (pushBody, *Error) {
 	if failure := checkTimeout(p.Timeout); failure != nil {
 		return body, failure
 	}
+	if p.RatePerSecond != 0 && (to.Users != nil || to.Topics != nil) {
+		return body, errorf(CodeBadRequest, "RatePerSecond: a push to a list of users or topics has no rate")
+	}
 	if _, isBinary := p.Data.([]byte); !isBinary {
 		var err error
 		if body.Data, err = marshal(p.Data); err != nil {
@@ -145,6 +149,7 @@ func (p Push) body(to receiverFields) (pushBody, *Error) {
 	}
 
 	return body, firstError(
+		checkFilter("Devices", p.Devices),
 		checkOptionalName("Event", p.Event, nameBytesMax),
 		checkOptionalName("IdempotencyKey", p.IdempotencyKey, nameBytesMax),
 	)

@@ -194,3 +194,42 @@ func TestPushesAndCallsCarryTheTraceOfTheirSender(t *testing.T) {
 	})
 	s.equal(receive(s, a.calls).Trace, trace)
 }
+
+func TestAnEmptyListDoesNotStandForAll(t *testing.T) {
+	s := begin(t)
+	on := s.server(RegistrySettings{})
+	c := s.connect(on, RegisterOptions{})
+	none := []string{}
+	const refusal = "Devices: the list is empty"
+
+	for _, from := range []pusher{s.service, on} {
+		result, err := from.Push(s.ctx, ToUser(c.user), Push{Devices: none})
+		s.fails(err, CodeBadRequest, refusal)
+		s.equal(result.Outcome, OutcomeRefused)
+	}
+	_, err := s.service.PushToUsers(s.ctx, []string{c.user}, Push{Devices: none})
+	s.fails(err, CodeBadRequest, refusal)
+	_, err = s.service.Call(s.ctx, ToUser(c.user), Call{Event: "job", Devices: none})
+	s.fails(err, CodeBadRequest, refusal)
+	_, err = s.service.Disconnect(s.ctx, c.user, DisconnectOptions{Devices: none})
+	s.fails(err, CodeBadRequest, refusal)
+	_, err = s.service.Watch(s.ctx, WatchOptions{Types: []EventType{}})
+	s.fails(err, CodeBadRequest, "Types: the list is empty")
+
+	signer := must(NewTokenSigner(SignerSettings{Secret: []byte("a secret with at least thirty-two bytes")}))
+	_, err = signer.Connection(c.user, Rights{Presence: true, PresenceIn: none})
+	s.fails(err, CodeBadRequest, "PresenceIn")
+
+	s.deliver(s.service, ToUser(c.user), Push{Event: "first", Except: none})
+	s.gets(c, "first")
+}
+
+func TestAListOfReceiversTakesNoRate(t *testing.T) {
+	s := begin(t)
+	paced := Push{Ack: AckNone, RatePerSecond: 10}
+
+	_, err := s.service.PushToUsers(s.ctx, []string{unique("user")}, paced)
+	s.fails(err, CodeBadRequest, "RatePerSecond")
+	_, err = s.service.Push(s.ctx, ToTopics(unique("room")), paced)
+	s.fails(err, CodeBadRequest, "RatePerSecond")
+}

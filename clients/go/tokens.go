@@ -138,7 +138,7 @@ func (s *TokenSigner) token(user, topic string, rights Rights) (string, error) {
 	if rights.TTL > ttlMax {
 		return "", errorf(CodeBadRequest, "TTL: gateways accept at most 400 days; choose a shorter lifetime")
 	}
-	if rights.Presence && len(rights.PresenceIn) > 0 {
+	if rights.Presence && rights.PresenceIn != nil {
 		return "", errorf(CodeBadRequest, "Presence, PresenceIn: set at most one of them")
 	}
 

@@ -24,7 +24,8 @@ const (
 type WatchOptions struct {
 	// After is the mark or the revision after which the watch starts: now by default.
 	After string
-	// Types limits the watch to these types. An empty list means all but those of member rules.
+	// Types limits the watch to these types. nil means all but those of member rules, and an
+	// empty list is refused.
 	Types []EventType
 	// User limits the watch to one user, and Prefix to the users whose ID starts with this text.
 	User   string
@@ -49,6 +50,10 @@ type Watch struct {
 // Watch starts a watch, which lasts until the context ends or the watch or the service is closed.
 // Without After, it has every change after this call returns.
 func (s *Service) Watch(ctx context.Context, options WatchOptions) (*Watch, error) {
+	if failure := checkFilter("Types", options.Types); failure != nil {
+		return nil, failure
+	}
+
 	watching, cancel := context.WithCancel(ctx)
 	w := &Watch{events: make(chan WatchEvent), cancel: cancel}
 	s.cluster.watches.Store(w, nil)

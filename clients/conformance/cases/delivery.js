@@ -97,7 +97,7 @@ export async function filters(trial) {
   /** @type {Target[]} */
   const targets = [{ user }, { topic }, { all: true }];
   for (const target of targets) {
-    await trial.pushes.deliver(trial.service, target, [phone, laptop], { devices: [] });
+    await trial.pushes.deliver(trial.service, target, [phone, laptop]);
     await trial.pushes.deliver(trial.service, target, [phone], { devices: ['phone'] });
     await trial.pushes.deliver(trial.service, target, [laptop], { except: [phone.connection] });
   }

@@ -25,7 +25,7 @@ import { type Delivery, type Topic, withoutAck } from './topic.js';
 import { createTopics, type Topics } from './topics.js';
 import type { ClientEvents, ClosedEvent, ConnectedEvent, Handler, Identity, Options, Publication, Push } from './types.js';
 import type { SendOptions, State, SubscribeOptions, UserId } from './types.js';
-import { toJson, userName } from './values.js';
+import { isVolatile, toJson, userName } from './values.js';
 
 const DISCONNECTED = 'disconnected';
 
@@ -190,7 +190,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
    * message that is dropped or fails gives `undefined`.
    */
   async send(event: string, data?: unknown, options?: SendOptions): Promise<unknown> {
-    return (await this._sends._submit({ type: 'send', event, data }, options?.volatile))?.data;
+    return (await this._sends._submit({ type: 'send', event, data }, isVolatile(options)))?.data;
   }
 
   /**
@@ -276,7 +276,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
 
   /** @internal */
   async _publish(topic: string, event: string, data: unknown, options?: SendOptions): Promise<boolean> {
-    const volatile = options?.volatile ? true : undefined;
+    const volatile = isVolatile(options) ? true : undefined;
     const answer = await this._publishes._submit({ type: 'publish', topic, event, data, volatile }, volatile);
     return !!answer && !(answer.data as { failed?: number } | undefined)?.failed;
   }

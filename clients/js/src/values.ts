@@ -1,6 +1,7 @@
-/** Values of the application whose JSON form is not the one that a gateway needs. */
+/** Values of the application that a gateway would not get as they are meant. */
 
 import { SwitchboardError } from './errors.js';
+import type { SendOptions } from './types.js';
 
 /** Gives an integer user ID as the string by which gateways name that user. */
 export function userName<Value>(user: Value): Exclude<Value, number> | string {
@@ -19,4 +20,12 @@ export function toJson(data: unknown): string | undefined {
     if (isBinary(this[key])) throw new SwitchboardError('bad_request', 'binary data is not JSON: encode it as text');
     return value;
   });
+}
+
+/** Reads the only option of a message. Throws for another one, which may name fewer receivers. */
+export function isVolatile(options?: SendOptions): boolean | undefined {
+  for (const [name, value] of Object.entries(options ?? {})) {
+    if (name !== 'volatile' && value !== undefined) throw new SwitchboardError('bad_request', `unknown option ${name}`);
+  }
+  return options?.volatile;
 }

@@ -197,3 +197,16 @@ test('no message or status is written before welcome: at the start, after a loss
     assert.deepEqual([sentData('status'), sentData('publish')], [[round], begin === drain ? [] : [round]]);
   }
 });
+
+test('a message with an unknown option is refused, because it would reach more receivers than meant', async () => {
+  const [client] = await start();
+  const room = client.subscribe('room');
+
+  for (const options of [{ to: 'alice' }, { users: [] }, { ...VOLATILE, except: ['c-1-1'] }] as object[]) {
+    const attempts = [client.publish('room', 'said', 1, options), room.publish('said', 1, options), client.send('said', 1, options)];
+    const outcomes = Promise.all(attempts.map(outcome));
+    await serve(10);
+    assert.deepEqual(await outcomes, ['bad_request', 'bad_request', 'bad_request']);
+  }
+  assert.deepEqual([sentData('publish'), sentData('send')], [[], []]);
+});

@@ -9,7 +9,7 @@ import { backoff, pause } from './cluster.js';
 import { json, segment } from './encoding.js';
 import { HandlerError, SwitchboardError } from './errors.js';
 import { NAMES } from './options.js';
-import { checkNames } from './spelling.js';
+import { checkNames, nonEmpty } from './spelling.js';
 import { userName } from './users.js';
 
 /** @import { CallOptions, Cluster } from './cluster.js' */
@@ -28,8 +28,7 @@ const REFUSALS = [301, 302, 307, 308, 400, 401, 403, 404, 405, 407, 411, 413, 41
 
 /**
  * @typedef {object} CallTerms
- * @property {readonly string[]} [devices] only a connection of these devices; an empty list means
- *   any device
+ * @property {readonly string[]} [devices] only a connection of these devices, at least one
  * @property {number} [timeoutMs] maximum wait for the answer, up to 300,000; default 30,000
  */
 
@@ -103,7 +102,7 @@ export async function callClient(cluster, kind, name, { event, data }, options =
 
   const path = `/v1/${kind}s/${segment(kind === 'user' ? userName(name) : /** @type {string} */ (name))}/call`;
   // The application may change `data` between two attempts.
-  const fields = json({ event, data, devices, timeout_ms: timeoutMs }).subarray(1);
+  const fields = json({ event, data, devices: nonEmpty('devices', devices), timeout_ms: timeoutMs }).subarray(1);
   const waitEnd = performance.now() + waitMs;
 
   /** @param {import('./endpoint.js').Endpoint} endpoint */

@@ -4,10 +4,8 @@
 
 const CALL = ['deadlineMs', 'signal'];
 const FRESHNESS = ['consistency', 'minRevision', 'maxStaleMs'];
-const TERMS = ['ack', 'timeoutMs', 'ttlMs', 'store', 'devices', 'except', 'ratePerS'];
-const PUSH = ['data', 'event', ...TERMS];
-const RANGE = ['since', 'last', 'limit'];
-const CONNECTIONS = ['connections', 'connectionId'];
+const MESSAGE = ['data', 'event', 'ack', 'timeoutMs', 'ttlMs', 'store', 'devices', 'except'];
+const PUSH = [...MESSAGE, 'ratePerS'];
 // A registry has no listener, so the server behind such a URL would wait in vain.
 const DELIVERY = ['deliverUrl', 'deliverSecret', 'deliverBatches'];
 const CLUSTER = ['apis', 'key', 'app', 'ca'];
@@ -16,39 +14,39 @@ const PROCESS = [...CLUSTER, 'gateway', 'url', 'leaseMs', 'reattachMs', 'callsMa
 const POLICY = ['policy', 'per', 'max'];
 const CALLBACKS = ['onDrain', 'onError', 'onRecovery', 'onClusterLost', 'onClusterRegained'];
 
-/** Options of a push that do nothing inside its message. */
-const BESIDE_PUSH = ['idempotencyKey', 'deadlineMs', ...FRESHNESS];
-
-/** Options of a push that a call to a client does not have. */
-const NOT_FOR_CALLS = ['idempotencyKey', 'ttlMs', 'store', 'except', 'minRevision', ...CONNECTIONS];
+/**
+ * Names of a call that changes or sends something.
+ * @param {string[]} known
+ */
+function only(...known) {
+  return { known, isStrict: true };
+}
 
 /** @satisfies {Record<string, Names>} */
 export const NAMES = {
-  service: { known: [...CLUSTER, 'deadlineMs', 'attemptMs'] },
+  push: only(...PUSH),
+  pushToList: only(...MESSAGE),
+  item: only(...PUSH, 'user', 'connection', 'topic'),
+  pushOptions: only(...CALL, ...FRESHNESS, 'idempotencyKey'),
+  ownPushOptions: only(...CALL, 'idempotencyKey'),
+  userCall: only(...CALL, 'devices', 'waitMs', 'timeoutMs'),
+  connectionCall: only(...CALL, 'devices', 'timeoutMs'),
+  change: only(...CALL),
+  disconnect: only(...CALL, 'code', 'reason', 'devices', 'except', 'timeoutMs'),
+  logout: only(...CALL, 'issuedBefore', 'until'),
+  ban: only(...CALL, 'until', 'reason', 'timeoutMs'),
+  rule: only(...CALL, 'topics', 'users', 'count', 'ageMs', 'bytes'),
+  memberRule: only(...CALL, 'topics', 'graceMs'),
+  rights: only('ttlMs', 'topics', 'subscribe', 'publish', 'follow', 'presence', 'device', 'meta', ...POLICY, 'handover'),
+  topicRights: only('ttlMs', 'presence'),
+
   read: { known: [...CALL, ...FRESHNESS] },
-  toConnection: { known: PUSH },
-  toSome: { known: PUSH, unsupported: CONNECTIONS },
-  toEverybody: { known: PUSH, unsupported: [...CONNECTIONS, 'users', 'topics'] },
-  item: { known: [...PUSH, 'user', 'connection', 'topic'] },
-  message: { known: PUSH, unsupported: BESIDE_PUSH },
-  pushOptions: { known: [...CALL, ...FRESHNESS, 'idempotencyKey'], unsupported: TERMS },
-  ownPushOptions: { known: [...CALL, 'idempotencyKey'], unsupported: [...TERMS, ...FRESHNESS] },
-  userCall: { known: [...CALL, 'devices', 'waitMs', 'timeoutMs'], unsupported: NOT_FOR_CALLS },
-  connectionCall: { known: [...CALL, 'devices', 'timeoutMs'], unsupported: [...NOT_FOR_CALLS, 'waitMs'] },
-  range: { known: [...CALL, ...RANGE] },
-  deletion: { known: CALL, unsupported: [...RANGE, 'before', 'until', 'devices'] },
-  subscription: { known: CALL, unsupported: ['devices', 'except', 'ttlMs', ...CONNECTIONS] },
-  disconnect: { known: [...CALL, 'code', 'reason', 'devices', 'except', 'timeoutMs'], unsupported: CONNECTIONS },
-  logout: { known: [...CALL, 'issuedBefore', 'until'], unsupported: ['devices', 'except', ...CONNECTIONS] },
-  ban: { known: [...CALL, 'until', 'reason', 'timeoutMs'], unsupported: ['devices', 'except', 'topics'] },
+  range: { known: [...CALL, 'since', 'last', 'limit'] },
   bans: { known: [...CALL, ...FRESHNESS, 'user'] },
-  rule: { known: [...CALL, 'topics', 'users', 'count', 'ageMs', 'bytes'] },
-  memberRule: { known: [...CALL, 'topics', 'graceMs'], unsupported: ['users'] },
-  removal: { known: CALL },
   watch: { known: ['after', 'types', 'user', 'prefix', 'topic', 'offlineAfterMs', 'signal'] },
+
+  service: { known: [...CLUSTER, 'deadlineMs', 'attemptMs'] },
   signer: { known: ['secret', 'privateKey', 'keyId', 'app', 'audience', 'issuer'], unsupported: ['ttlMs'] },
-  rights: { known: ['ttlMs', 'topics', 'subscribe', 'publish', 'follow', 'presence', 'device', 'meta', ...POLICY, 'handover'] },
-  topicRights: { known: ['ttlMs', 'presence'] },
   verifier: { known: ['toleranceMs'] },
   registry: { known: [...PROCESS, ...CALLBACKS, 'onMessage'], unsupported: DELIVERY },
   adapter: {

@@ -2,7 +2,7 @@
 import { camelCased } from './encoding.js';
 import { SwitchboardError, errorOf, isTransient } from './errors.js';
 import { NAMES } from './options.js';
-import { checkNames } from './spelling.js';
+import { checkNames, nonEmpty } from './spelling.js';
 
 /**
  * @import { Names } from './spelling.js'
@@ -17,7 +17,7 @@ import { checkNames } from './spelling.js';
  * @property {number} [timeoutMs] maximum wait for `ack`; default 2,000
  * @property {number} [ttlMs] how long the message waits for disconnected clients
  * @property {boolean} [store] true stores a push to a user; false skips the rule of a topic
- * @property {readonly string[]} [devices] only these devices; an empty list means every device
+ * @property {readonly string[]} [devices] only these devices, at least one
  * @property {readonly string[]} [except] not these connections
  * @property {number} [ratePerS] connections per second, for a topic or everybody with `ack` `none`
  */
@@ -105,19 +105,18 @@ import { checkNames } from './spelling.js';
  */
 
 /**
- * Checks both arguments of a push. A name in the wrong one does no harm if the right one has it.
+ * Checks both arguments of a push. A name in the wrong one does no harm if the right one has it
+ * with the same value.
  * @param {Push} push
  * @param {PushOptions | undefined} options
  * @param {Names} names
  * @param {Names} [optionNames]
  */
 export function checkPush(push, options, names, optionNames = NAMES.pushOptions) {
-  checkNames(push, names);
-  checkNames(push, NAMES.message, options);
-  if (options === undefined) return;
-
-  checkNames(options, { known: optionNames.known, unsupported: names.unsupported });
-  checkNames(options, optionNames, push);
+  const isInBoth = (/** @type {string} */ name) => Object(push)[name] === Object(options)[name];
+  checkNames(push, names, (name) => optionNames.known.includes(name) && isInBoth(name));
+  checkNames(options, optionNames, (name) => names.known.includes(name) && isInBoth(name));
+  nonEmpty('devices', push.devices);
 }
 
 /** @param {Push} push */

@@ -12,7 +12,7 @@ import { readMessages } from './messages.js';
 import { NAMES } from './options.js';
 import { parsePattern } from './patterns.js';
 import { checkPush, errorResult, itemResult, pushBody, pushResult, userResult } from './pushes.js';
-import { checkNames } from './spelling.js';
+import { checkNames, nonEmpty } from './spelling.js';
 import { byUser, optionalUserName, userName, userNames } from './users.js';
 import { Watch } from './watch.js';
 
@@ -26,7 +26,6 @@ import { Watch } from './watch.js';
  * @import { MessageRange } from './messages.js'
  * @import { Attempts, BatchItem, Offline, Push, PushOptions } from './pushes.js'
  * @import { PushResult, Refused, Unsettled, UserResult } from './pushes.js'
- * @import { Names } from './spelling.js'
  * @import { UserId, UserKey } from './users.js'
  * @import { MemberWatchEvent, MemberWatchOptions, WatchOptions } from './watch.js'
  */
@@ -91,7 +90,7 @@ import { Watch } from './watch.js';
  * @typedef {object} Disconnect
  * @property {number} [code] close code, 4000 to 4999; default 4003
  * @property {string} [reason] text for the client
- * @property {readonly string[]} [devices] only these devices; an empty list means every device
+ * @property {readonly string[]} [devices] only these devices, at least one
  * @property {readonly string[]} [except] not these connections
  * @property {number} [timeoutMs] maximum wait until the connections are gone; default 2,000
  */
@@ -119,7 +118,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async pushToUser(user, push, options) {
-    return this.#pushOne({ kind: 'user', name: userName(user) }, push, options, NAMES.toSome);
+    return this.#pushOne({ kind: 'user', name: userName(user) }, push, options);
   }
 
   /**
@@ -129,7 +128,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async pushToConnection(connection, push, options) {
-    return this.#pushOne({ kind: 'connection', name: connection }, push, options, NAMES.toConnection);
+    return this.#pushOne({ kind: 'connection', name: connection }, push, options);
   }
 
   /**
@@ -139,7 +138,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async pushToTopic(topic, push, options) {
-    return this.#pushOne({ kind: 'topic', name: topic }, push, options, NAMES.toSome);
+    return this.#pushOne({ kind: 'topic', name: topic }, push, options);
   }
 
   /**
@@ -150,7 +149,7 @@ export class Service {
    * @returns {Promise<PushResult>}
    */
   async pushToTopics(topics, push, options) {
-    checkPush(push, options, NAMES.toSome);
+    checkPush(push, options, NAMES.pushToList);
     const pushed = await this.#push('/v1/topics:push', { topics, ...pushBody(push) }, push.timeoutMs, options);
     return 'outcome' in pushed ? pushed : pushResult(pushed.answer, pushed);
   }
@@ -163,7 +162,7 @@ export class Service {
    * @returns {Promise<PushResult>}
    */
   async pushToSession(session, push, options) {
-    checkPush(push, options, NAMES.toSome);
+    checkPush(push, options, NAMES.push);
     const pushed = await this.#push(`/v1/sessions/${segment(session)}/push`, pushBody(push), push.timeoutMs, options);
     return 'outcome' in pushed ? pushed : pushResult(pushed.answer, pushed);
   }
@@ -174,7 +173,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async broadcast(push, options) {
-    return this.#pushOne(undefined, push, options, NAMES.toEverybody);
+    return this.#pushOne(undefined, push, options);
   }
 
   /**
@@ -186,7 +185,7 @@ export class Service {
    * @returns {Promise<Map<UserKey<U>, UserResult>>}
    */
   async pushToUsers(users, push, options) {
-    checkPush(push, options, NAMES.toSome);
+    checkPush(push, options, NAMES.pushToList);
     const body = { users: userNames(users), ...pushBody(push) };
     // The result for an object is under its text.
     const keys = users.map((user) => (typeof user === 'object' ? /** @type {U} */ (userName(user)) : user));
@@ -391,7 +390,7 @@ export class Service {
    * @returns {Promise<SubscriptionResult>}
    */
   async subscribe(user, topics, options) {
-    checkNames(options, NAMES.subscription);
+    checkNames(options, NAMES.change);
     return { refused: [], unanswered: [], ...(await this.#control(user, 'subscribe', { topics }, options)) };
   }
 
@@ -403,7 +402,7 @@ export class Service {
    * @returns {Promise<SubscriptionResult>}
    */
   async unsubscribe(user, topics, options) {
-    checkNames(options, NAMES.subscription);
+    checkNames(options, NAMES.change);
     return { refused: [], unanswered: [], ...(await this.#control(user, 'unsubscribe', { topics }, options)) };
   }
 
@@ -416,7 +415,7 @@ export class Service {
   async disconnect(user, options = {}) {
     checkNames(options, NAMES.disconnect);
     const { code, reason, devices, except, timeoutMs } = options;
-    const body = { code, reason, devices, except, timeout_ms: timeoutMs };
+    const body = { code, reason, devices: nonEmpty('devices', devices), except, timeout_ms: timeoutMs };
     return this.#control(user, 'disconnect', body, options, timeoutMs);
   }
 
@@ -475,7 +474,7 @@ export class Service {
    * @returns {Promise<MessageRule>}
    */
   async setMessageRule(name, rule) {
-    checkNames(rule, NAMES.rule);
+    checkRule(name, rule, NAMES.rule);
     return ruleOf(await this.#change('PUT', `/v1/message-rules/${segment(name)}`, ruleBody(rule), rule));
   }
 
@@ -504,7 +503,7 @@ export class Service {
    * @returns {Promise<MemberRule>}
    */
   async setMemberRule(name, rule) {
-    checkNames(rule, NAMES.memberRule);
+    checkRule(name, rule, NAMES.memberRule);
     const path = `/v1/member-rules/${segment(name)}`;
     return memberRuleOf(await this.#change('PUT', path, memberRuleBody(rule), rule, MEMBER_RULE_WAIT_MS));
   }
@@ -545,6 +544,7 @@ export class Service {
    */
   async watch(options = {}) {
     checkNames(options, NAMES.watch);
+    nonEmpty('types', options.types);
 
     const after = options.after ?? (await this.#lookUpWatched(options)).revision;
     return new Watch(this.#cluster, `${after}`, options);
@@ -568,12 +568,11 @@ export class Service {
    * @param {Receiver | undefined} receiver none for everybody
    * @param {Push} push
    * @param {PushOptions | undefined} options
-   * @param {Names} names
    * @returns {Promise<PushResult>}
    */
-  async #pushOne(receiver, push, options, names) {
+  async #pushOne(receiver, push, options) {
     const path = receiver ? `/v1/${receiver.kind}s/${segment(receiver.name)}/push` : '/v1/broadcast';
-    checkPush(push, options, names);
+    checkPush(push, options, NAMES.push);
     const pushed = await this.#push(path, pushBody(push), push.timeoutMs, options, receiver);
     return 'outcome' in pushed ? pushed : pushResult(pushed.answer, pushed);
   }
@@ -653,7 +652,7 @@ export class Service {
    * @returns {Promise<number>}
    */
   async #deleteMessages(path, options = {}) {
-    checkNames(options, NAMES.deletion);
+    checkNames(options, NAMES.change);
     return (await this.#change('DELETE', path, undefined, options)).deleted;
   }
 
@@ -663,7 +662,7 @@ export class Service {
    * @returns {Promise<boolean>} whether the object existed
    */
   async #remove(path, options) {
-    checkNames(options, NAMES.removal);
+    checkNames(options, NAMES.change);
     try {
       await this.#change('DELETE', path, undefined, options);
       return true;
@@ -696,6 +695,16 @@ export class Service {
     const request = { method, path, body: body && json(body), changes: true };
     return (await this.#cluster.call({ ...request, waitMs, deadlineMs, signal })).answer;
   }
+}
+
+/**
+ * Checks the options of a rule. One that was read from the cluster also has its name.
+ * @param {string} name
+ * @param {object} rule
+ * @param {import('./spelling.js').Names} names
+ */
+function checkRule(name, rule, names) {
+  checkNames(rule, names, (option) => option === 'name' && Object(rule).name === name);
 }
 
 /** @param {UserId} user */

@@ -1,7 +1,7 @@
 /**
- * Check of the names in an object of options. Unknown names are ignored, because applications pass
- * objects with properties of their own. A near miss of a known name that is absent is refused, as
- * the API does, because the call would do something else than intended.
+ * Check of the names in an object of options. A call that changes or sends something refuses every
+ * unknown name, because that name may have been meant to narrow the call. Reads and settings ignore
+ * the properties of the application, and refuse only the near miss of a known name that is absent.
  */
 
 /** Units at the end of a name, in lower case. */
@@ -29,39 +29,49 @@ const SYNONYMS = new Map(
  * Names of one kind of options.
  * @typedef {object} Names
  * @property {readonly string[]} known
- * @property {readonly string[]} [unsupported] restrictions that the call can't apply
+ * @property {boolean} [isStrict] whether all other names are refused
+ * @property {readonly string[]} [unsupported] otherwise: options that the call can't apply
  */
 
 /**
  * Throws a `TypeError` if a call would drop an option that its caller meant.
  * @param {unknown} options
  * @param {Names} names
- * @param {unknown} [elsewhere] other argument of the call, which takes the `unsupported` names
+ * @param {(name: string) => boolean} [isAppliedElsewhere] whether another argument has the option
  */
-export function checkNames(options, { known, unsupported = [] }, elsewhere) {
+export function checkNames(options, { known, isStrict, unsupported = [] }, isAppliedElsewhere) {
   if (options && Symbol.iterator in Object(options)) throw new TypeError('options: an object with names is needed');
 
   for (const name in Object(options)) {
-    if (known.includes(name) || Object(options)[name] === undefined) continue;
+    if (known.includes(name) || Object(options)[name] === undefined || isAppliedElsewhere?.(name)) continue;
 
     const meant = known.find((one) => isNear(name, one));
     if (meant && !has(options, meant)) throw new TypeError(`unknown option \`${name}\`; did you mean \`${meant}\`?`);
 
-    const dropped = meant ? undefined : unsupported.find((one) => isNear(name, one));
-    if (dropped && has(options, name) && !has(elsewhere, dropped)) {
+    if (isStrict || (!meant && has(options, name) && unsupported.some((one) => isNear(name, one)))) {
       throw new TypeError(`option \`${name}\`: this argument can't apply it; it takes \`${known.join('`, `')}\``);
     }
   }
 }
 
 /**
- * Whether an option has a value. An empty list restricts nothing.
+ * Returns a list that limits a request to its entries. The API may take an empty one for no limit.
+ * @template {readonly unknown[] | undefined} List
+ * @param {string} name
+ * @param {List} list
+ */
+export function nonEmpty(name, list) {
+  if (list?.length === 0) throw new TypeError(`${name}: the list is empty; skip the call, or leave the option out for all`);
+  return list;
+}
+
+/**
  * @param {unknown} options
  * @param {string} name
  */
 function has(options, name) {
   const value = Object(options)[name];
-  return value !== undefined && value !== null && !(Array.isArray(value) && value.length === 0);
+  return value !== undefined && value !== null;
 }
 
 /**

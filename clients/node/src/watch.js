@@ -9,7 +9,7 @@ import { optionalUserName } from './users.js';
 /**
  * @typedef {object} WatchOptions
  * @property {string | number} [after] mark or revision after which the watch starts; default: now
- * @property {readonly ChangeType[]} [types] only these types
+ * @property {readonly ChangeType[]} [types] only these types, at least one
  * @property {import('./users.js').UserId} [user] only this user
  * @property {string} [prefix] only users whose ID starts with this text
  * @property {string} [topic] only this topic, or those that match this pattern

@@ -1,4 +1,4 @@
-/** Near misses of options, and properties of the application. `API` is a cluster's URL. */
+/** Unknown options, empty lists, and properties of the application. `API` is a cluster's URL. */
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import * as library from 'switchboard-service';
@@ -20,14 +20,17 @@ const IN_PUSH = [...OF_PUSHES, 'timeout', 'rate', 'ratePerSecond', 'stored', 'id
 const BESIDE_PUSH = [...OF_PUSHES, 'devices', 'except', 'ttlMs', 'idempotency_key', 'deadline'];
 
 /**
- * Calls with further options, each with the names that it must refuse.
+ * Calls that change or send something, with further options. Each has names that it must refuse.
  * @type {[(more: object) => unknown, string[]][]}
  */
-const CALLS = [
+const WRITES = [
   [(more) => service.pushToUser('a', { data: 1, ...more }), [...IN_PUSH, 'connection']],
-  [(more) => service.pushToUsers(['a'], { data: 1, ...more }), IN_PUSH],
+  [(more) => service.pushToUsers(['a'], { data: 1, ...more }), [...IN_PUSH, 'ratePerS']],
   [(more) => service.pushToConnection('c-1-1', { data: 1, ...more }), IN_PUSH],
-  [(more) => service.pushToTopic('t', { data: 1, ...more }), IN_PUSH],
+  [(more) => service.pushToTopic('t', { data: 1, ...more }), [...IN_PUSH, 'user', 'users']],
+  [(more) => service.pushToTopics(['t'], { data: 1, ...more }), [...IN_PUSH, 'ratePerS']],
+  [(more) => registry.pushToUser('a', { data: 1, ...more }), [...IN_PUSH, 'topic']],
+  [(more) => registry.broadcast({ data: 1 }, more), [...BESIDE_PUSH, 'session']],
   [(more) => service.broadcast({ data: 1, ...more }), [...IN_PUSH, 'user', 'users', 'topic']],
   [(more) => service.pushBatch([{ user: 'a', data: 1, ...more }]), [...IN_PUSH, 'connections']],
   [(more) => service.pushToUser('a', { data: 1 }, more), [...BESIDE_PUSH, 'connection']],
@@ -40,14 +43,19 @@ const CALLS = [
   [(more) => service.unsubscribe('a', ['t'], more), ['device', 'devices', 'except']],
   [(more) => service.logout('a', more), ['issued_before', 'device', 'except']],
   [(more) => service.ban('banned', more), ['ttl', 'ttlMs', 'duration', 'expiresAt', 'untill', 'devices']],
-  [(more) => service.bans(more), ['users']],
+  [(more) => service.unban('banned', more), ['until']],
   [(more) => service.setMessageRule('r', { topics: ['stored'], ...more }), ['age', 'age_s', 'ttl', 'user']],
+  [(more) => service.setMemberRule('rooms', { topics: ['room:*'], ...more }), ['grace', 'grace_ms', 'users']],
+  [(more) => signer.connection('a', more), ['ttl', 'ttlSecs', 'expiresIn', 'exp', 'devices', 'topic', 'maxConnections']],
+  [(more) => signer.subscription('a', 't', more), ['ttl', 'expiresIn', 'app']],
+];
+
+/** Reads and settings, likewise. @type {typeof WRITES} */
+const OTHERS = [
+  [(more) => service.bans(more), ['users']],
   [(more) => service.user('a', more), ['min_revision', 'maxStale', 'consistancy']],
   [(more) => service.members('t', more), ['maxStale']],
-  [(more) => service.setMemberRule('rooms', { topics: ['room:*'], ...more }), ['grace', 'grace_ms', 'users']],
   [(more) => service.watch(more), ['type', 'users', 'since', 'offlineAfter', 'topics']],
-  [(more) => signer.connection('a', more), ['ttl', 'ttlSecs', 'expiresIn', 'exp', 'devices', 'topic', 'maxConnections']],
-  [(more) => signer.subscription('a', 't', more), ['ttl', 'expiresIn']],
   [(more) => new TokenSigner({ secret, ...more }), ['aud', 'key_id', 'ttl', 'ttlMs']],
   [(more) => new Service({ apis, ...more }), ['apiKey', 'deadline']],
   [(more) => new WebhookVerifier('s', more), ['tolerance']],
@@ -65,8 +73,10 @@ function refuses(call, text) {
 }
 
 test('a near miss is refused by its name', async () => {
-  for (const [call, names] of CALLS) for (const name of names) await refuses(() => call({ [name]: 10 }), `\`${name}\``);
-  await refuses(() => service.disconnect('a', { device: 'kiosk', devices: [] }), 'did you mean `devices`');
+  for (const [call, names] of [...WRITES, ...OTHERS]) {
+    for (const name of names) await refuses(() => call({ [name]: 10 }), `\`${name}\``);
+  }
+  await refuses(() => service.disconnect('a', { device: 'kiosk' }), 'did you mean `devices`');
   await refuses(() => service.userMessages('a', { after: 'p' }), 'did you mean `since`');
   await refuses(() => service.deleteTopicMessages('t', { last: 1 }), '`last`');
 });
@@ -81,12 +91,52 @@ test('a value in place of the options is refused', async () => {
   await refuses(() => signer.connection('a', 10), 'ttlMs');
 });
 
-test('properties of the application, and near misses that change nothing, are ignored', async () => {
-  const extra = { id: 7, eventId: 1, reasonCode: 2, dataCenter: 3, traceId: 4, note: 5, ttl: undefined };
-  for (const [call] of CALLS) await call(extra);
-  const both = { data: 1, devices: ['web'], device: 'web', ttlMs: 0, idempotencyKey: 'one object for both' };
+test('a write refuses every unknown option with a value', async () => {
+  for (const [call] of WRITES) {
+    for (const value of ['a', [], null]) await refuses(() => call({ onlyFor: value }), '`onlyFor`');
+  }
+  assert.equal((await service.pushToUser('a', { data: 1, onlyFor: undefined })).outcome, 'offline');
+
+  await refuses(() => service.deleteUserMessages('a', { id: 'm-1' }), '`id`');
+  await refuses(() => service.broadcast({ data: 1, users: [] }), '`users`');
+  await refuses(() => service.ban('a', { devices: [] }), '`devices`');
+  await refuses(() => service.pushToUser('a', { data: 1 }, { devices: [] }), '`devices`');
+  await refuses(() => service.pushToUser('a', { data: 1, devices: ['web', 'tv'] }, { devices: ['web'] }), '`devices`');
+});
+
+test('one object can be both arguments of a push', async () => {
+  const both = { data: 1, devices: ['web'], ttlMs: 0, idempotencyKey: 'one object for both' };
   assert.equal((await service.pushToUser('a', both, both)).outcome, 'offline');
-  assert.equal((await service.pushToTopic('t', { data: 1, user: 'the author' })).outcome, 'offline');
+});
+
+test('a rule that was read can be set again', async () => {
+  const rule = await service.setMessageRule('r', { topics: ['stored'] });
+  assert.equal((await service.setMessageRule('r', { ...rule, count: 5000 })).count, 5000);
+  await refuses(() => service.setMessageRule('other', rule), '`name`');
+});
+
+test('reads and settings ignore the properties of the application', async () => {
+  const extra = { id: 7, eventId: 1, reasonCode: 2, dataCenter: 3, traceId: 4, note: 5, ttl: undefined };
+  for (const [call] of OTHERS) await call(extra);
+});
+
+test('an empty list does not stand for all', async () => {
+  const push = { data: 1, devices: [] };
+  const calls = [
+    () => service.pushToUser('a', push),
+    () => service.pushToUsers(['a'], push),
+    () => service.pushToTopics(['t'], push),
+    () => service.pushBatch([{ user: 'a', ...push }]),
+    () => service.broadcast(push),
+    () => service.call('a', 'e', 1, { devices: [] }),
+    () => service.disconnect('a', { devices: [] }),
+    () => registry.pushToTopic('t', push),
+    () => registry.callConnection('c-1-1', 'e', 1, { devices: [] }),
+  ];
+  for (const call of calls) await refuses(call, 'devices: the list is empty');
+  await refuses(() => service.watch({ types: [] }), 'types: the list is empty');
+
+  assert.equal((await service.pushToUser('a', { data: 1, except: [] })).outcome, 'offline');
 });
 
 test('a time that JSON would write as null is refused', async () => {

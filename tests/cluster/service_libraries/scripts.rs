@@ -86,7 +86,7 @@ async fn node_loads_with_require_also_where_that_takes_no_es_module() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_refuses_near_misses_of_options() {
+async fn node_refuses_unknown_options_and_empty_lists() {
     let Some(folder) = NODE.folder().await else {
         return;
     };

@@ -23,7 +23,6 @@ import { topicError } from './topics.js';
  * @import { CallResult, ConnectionCallOptions, UserCallOptions } from '../calls.js'
  * @import { CallOptions, ClusterSettings } from '../cluster.js'
  * @import { Push, PushResult, Target } from '../pushes.js'
- * @import { Names } from '../spelling.js'
  * @import { UserId } from '../users.js'
  * @import { Client, Message } from './deliveries.js'
  * @import { HealthEvents, RegistryStatus } from './health.js'
@@ -288,7 +287,7 @@ export class Registry {
    * @param {OwnPushOptions} [options]
    */
   pushToUser(user, push, options) {
-    return this.#push({ user }, push, options, NAMES.toSome);
+    return this.#push({ user }, push, options);
   }
 
   /**
@@ -298,7 +297,7 @@ export class Registry {
    * @param {OwnPushOptions} [options]
    */
   pushToConnection(connection, push, options) {
-    return this.#push({ connection }, push, options, NAMES.toConnection);
+    return this.#push({ connection }, push, options);
   }
 
   /**
@@ -308,7 +307,7 @@ export class Registry {
    * @param {OwnPushOptions} [options]
    */
   pushToTopic(topic, push, options) {
-    return this.#push({ topic }, push, options, NAMES.toSome);
+    return this.#push({ topic }, push, options);
   }
 
   /**
@@ -318,7 +317,7 @@ export class Registry {
    * @param {OwnPushOptions} [options]
    */
   pushToTopics(topics, push, options) {
-    return this.#push({ topics }, push, options, NAMES.toSome);
+    return this.#push({ topics }, push, options);
   }
 
   /**
@@ -328,7 +327,7 @@ export class Registry {
    * @param {OwnPushOptions} [options]
    */
   pushToSession(session, push, options) {
-    return this.#push({ session }, push, options, NAMES.toSome);
+    return this.#push({ session }, push, options);
   }
 
   /**
@@ -337,7 +336,7 @@ export class Registry {
    * @param {OwnPushOptions} [options]
    */
   broadcast(push, options) {
-    return this.#push({ all: true }, push, options, NAMES.toEverybody);
+    return this.#push({ all: true }, push, options);
   }
 
   /**
@@ -380,12 +379,11 @@ export class Registry {
    * @param {Target} target
    * @param {Push} push
    * @param {OwnPushOptions | undefined} options
-   * @param {Names} names
    * @returns {Promise<PushResult>}
    */
-  #push(target, push, options, names) {
+  #push(target, push, options) {
     try {
-      checkPush(push, options, names, NAMES.ownPushOptions);
+      checkPush(push, options, 'topics' in target ? NAMES.pushToList : NAMES.push, NAMES.ownPushOptions);
       if ('user' in target) target = { user: userName(target.user) };
       // The notice of a loss needs the list later, when the application may have changed it.
       if ('topics' in target && Array.isArray(target.topics)) target = { topics: [...target.topics] };

@@ -11,7 +11,7 @@ from typing import Any, Literal, NamedTuple
 
 import httpx
 
-from ._encoding import Json, encode, listed, present, segment
+from ._encoding import Json, encode, non_empty, present, segment
 from ._errors import HandlerError, SwitchboardError
 from ._failover import DEADLINE, Call, Cluster, Round, backoff
 from ._options import ConnectionCallOptions, UserCallOptions, check
@@ -119,7 +119,8 @@ class ClientCall:
         self._wait = _seconds("wait", options.get("wait"), default=0, least=0)
         self._timeout = _seconds("timeout", options.get("timeout"), default=TIMEOUT, least=0.001)
 
-        option_fields = present({"devices": listed(options.get("devices")), "timeout_ms": round(self._timeout * 1000)})
+        devices = non_empty("devices", options.get("devices"))
+        option_fields = present({"devices": devices, "timeout_ms": round(self._timeout * 1000)})
         # The application may change `data` between two attempts.
         self._fields = encode({"event": event, "data": data, **option_fields}, cluster.encoder).removeprefix(b"{")
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Literal, TypeVar
 
-from ._encoding import Json, decode, encode, listed, milliseconds, present
+from ._encoding import Json, decode, encode, listed, milliseconds, non_empty, present
 from ._errors import SwitchboardError
 from ._failover import Call
 from ._options import CallOptions, DisconnectOptions, check
@@ -59,7 +59,7 @@ def disconnect(user: UserId, options: DisconnectOptions) -> Call[Disconnection]:
     body = {
         "code": options.get("code"),
         "reason": options.get("reason"),
-        "devices": listed(options.get("devices")),
+        "devices": non_empty("devices", options.get("devices")),
         "except": listed(options.get("exclude")),
         "timeout_ms": milliseconds(options.get("timeout")),
     }

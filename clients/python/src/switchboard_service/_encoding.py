@@ -50,6 +50,14 @@ def listed(names: Iterable[T] | None) -> list[T] | None:
     return None if names is None else list(names)
 
 
+def non_empty(option: str, names: Iterable[T] | None) -> list[T] | None:
+    """List that limits a request to its entries. The API may take an empty one for no limit."""
+    entries = listed(names)
+    if entries == []:
+        raise ValueError(f"{option}: the list is empty; skip the call, or leave the option out for all")
+    return entries
+
+
 def milliseconds(seconds: float | None) -> int | None:
     return None if seconds is None else round(seconds * 1000)
 

@@ -33,7 +33,7 @@ class MessageOptions(TypedDict, total=False):
     store: bool
     """True stores a push to a user; False skips the rule of a topic."""
     devices: Iterable[str]
-    """Only these devices. An empty list means every device."""
+    """Only these devices, at least one."""
     exclude: Iterable[str]
     """Not these connections."""
     rate_per_s: int
@@ -68,7 +68,7 @@ class BatchItem(MessageOptions, total=False):
 
 class ConnectionCallOptions(CallOptions, total=False):
     devices: Iterable[str]
-    """Only a connection of these devices. An empty list means any device."""
+    """Only a connection of these devices, at least one."""
     timeout: float
     """Maximum wait for the answer, up to 300; default 30."""
 
@@ -94,7 +94,7 @@ class DisconnectOptions(CallOptions, total=False):
     """Close code, 4000 to 4999; default 4003."""
     reason: str
     devices: Iterable[str]
-    """Only these devices. An empty list means every device."""
+    """Only these devices, at least one."""
     exclude: Iterable[str]
     """Not these connections."""
     timeout: float

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Literal, TypeVar
 
-from ._encoding import Encoder, Json, decode, encode, listed, milliseconds, present, query, segment
+from ._encoding import Encoder, Json, decode, encode, listed, milliseconds, non_empty, present, query, segment
 from ._errors import SwitchboardError, error_of, is_transient
 from ._failover import Call, header_value
 from ._gathering import Receiver, item_of
@@ -103,6 +103,7 @@ def to_one(receiver: Receiver, data: object, options: PushOptions, encoder: Enco
 
 
 def to_topics(topics: Iterable[str], data: object, options: PushOptions, encoder: Encoder | None) -> Call[PushResult]:
+    _refuse_rate(options)
     return _single("/v1/topics:push", data, options, encoder, names={"topics": listed(topics)})
 
 
@@ -118,6 +119,7 @@ def to_users(
     users: Iterable[AnyUser], data: object, options: PushOptions, encoder: Encoder | None
 ) -> Call[dict[AnyUser, PushResult | Refused]]:
     check(options, PushOptions)
+    _refuse_rate(options)
     ids = listed(users) or []
     push = Push(options, encoder)
     names = [user_name(one) for one in ids]
@@ -176,6 +178,11 @@ def _single(
     return push.call(path, body, options.get("timeout") or 0, push.sent, lambda result: result)
 
 
+def _refuse_rate(options: MessageOptions) -> None:
+    if options.get("rate_per_s") is not None:
+        raise TypeError("rate_per_s: a push to a list of users or topics has no rate")
+
+
 def _item(item: BatchItem) -> Json:
     check(item, BatchItem)
     user = optional_user_name(item.get("user"))
@@ -197,7 +204,7 @@ def option_fields(options: MessageOptions) -> Json:
         "timeout_ms": milliseconds(options.get("timeout")),
         "ttl_ms": milliseconds(options.get("ttl")),
         "store": options.get("store"),
-        "devices": listed(options.get("devices")),
+        "devices": non_empty("devices", options.get("devices")),
         "except": listed(options.get("exclude")),
         "rate_per_s": options.get("rate_per_s"),
     }

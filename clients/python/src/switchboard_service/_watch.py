@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Generic, NamedTuple, cast
 import httpx
 
 from ._connections import attempt_of
-from ._encoding import listed, milliseconds, query
+from ._encoding import milliseconds, non_empty, query
 from ._errors import SwitchboardError, is_transient
 from ._events import Change, Compacted, event_of
 from ._failover import Call, Cluster, backoff
@@ -48,7 +48,7 @@ class _Position(Generic[C]):
         self._cluster = cluster
         self._mark = str(mark)
         self._filters = {
-            "types": ",".join(listed(options.get("types")) or []) or None,
+            "types": ",".join(non_empty("types", options.get("types")) or []) or None,
             "user": optional_user_name(options.get("user")),
             "prefix": options.get("prefix"),
             "topic": options.get("topic"),

@@ -1,11 +1,17 @@
 import java.util.List;
+import java.util.concurrent.Callable;
 import org.junit.jupiter.api.Test;
+import switchboard.service.Call;
 import switchboard.service.Disconnect;
 import switchboard.service.Policy;
+import switchboard.service.Push;
+import switchboard.service.Receiver;
 import switchboard.service.RegisterOptions;
 import switchboard.service.Registry;
+import switchboard.service.Service;
+import switchboard.service.WatchOptions;
 
-/** Disconnects, and subscriptions by a service. */
+/** Disconnects, subscriptions by a service, and the options that narrow a request. */
 final class ControlTests extends Fixture {
     private final Registry registry = registry();
     private final String user = unique("a/b");
@@ -49,6 +55,32 @@ final class ControlTests extends Fixture {
         check(await(socket.registration.join(topic)), "the socket joins");
         equal(List.of(), await(service.unsubscribe(user, List.of(topic))).refused());
         equal("-[" + topic + "]", next(socket.changes));
+    }
+
+    @Test
+    void anEmptyListDoesNotStandForAll() {
+        refuses("devices: the list is empty", () -> Push.of(1).devices(List.of()));
+        refuses("devices: the list is empty", () -> Call.of("job", null).devices(List.of()));
+        refuses("devices: the list is empty", () -> Disconnect.defaults().devices(List.of()));
+        refuses("types: the list is empty", () -> WatchOptions.defaults().types());
+        refuses("types", () -> WatchOptions.defaults().types(""));
+        refuses("topic", () -> WatchOptions.defaults().topic(""));
+    }
+
+    @Test
+    void noRequestHasAFieldThatItsRouteLacks() {
+        Push paced = Push.of(1).ack(Push.Ack.NONE).ratePerSecond(10);
+        refuses("ratePerSecond", () -> service.pushToUsers(List.of(user), paced));
+        refuses("ratePerSecond", () -> service.pushToTopics(List.of(user), paced));
+
+        for (Receiver receiver : List.of(Receiver.all(), Receiver.session("s-1"), Receiver.topics(List.of(user)))) {
+            refuses("receiver", () -> new Service.Item(receiver, Push.of(1)));
+        }
+    }
+
+    private static void refuses(String start, Callable<?> action) {
+        String message = failure(IllegalArgumentException.class, action).getMessage();
+        check(message.startsWith(start), message);
     }
 
     private Inbox connectDevice(String device) throws Exception {

@@ -36,9 +36,10 @@ public final class Call {
         return new Call(Json.with(fields, "data", data), 0, TIMEOUT_MS, 0, null);
     }
 
-    /** Only a connection of these devices. An empty list means any device. */
+    /** Only a connection of these devices, at least one. */
     public Call devices(List<String> devices) {
-        return new Call(Json.with(fields, "devices", List.copyOf(devices)), waitMs, timeoutMs, deadlineMs, trace);
+        ObjectNode narrowed = Json.with(fields, "devices", Names.nonEmpty("devices", devices));
+        return new Call(narrowed, waitMs, timeoutMs, deadlineMs, trace);
     }
 
     /** Maximum wait for a connection of the user, up to 5 minutes. The default is none. */

@@ -48,9 +48,9 @@ public final class Disconnect {
         return with("reason", reason);
     }
 
-    /** Only these devices. An empty list means every device. */
+    /** Only these devices, at least one. */
     public Disconnect devices(List<String> devices) {
-        return with("devices", List.copyOf(devices));
+        return with("devices", Names.nonEmpty("devices", devices));
     }
 
     /** Not these connections. Nulls are skipped, which unregistered sockets have as their ID. */

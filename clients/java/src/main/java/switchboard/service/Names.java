@@ -5,6 +5,7 @@ import java.nio.CharBuffer;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.HexFormat;
+import java.util.List;
 import java.util.Map;
 import java.util.StringJoiner;
 
@@ -27,6 +28,15 @@ final class Names {
             throw new IllegalArgumentException(field + ": has a control character or a lone surrogate");
         }
         return text;
+    }
+
+    /** Copy of a list that narrows a request. The API may take an empty one for all. */
+    static List<String> nonEmpty(String field, List<String> entries) {
+        if (entries.isEmpty()) {
+            throw new IllegalArgumentException(
+                    field + ": the list is empty; skip the call, or leave the option out for all");
+        }
+        return List.copyOf(entries);
     }
 
     static long millis(String field, Duration time, long min, long max) {

@@ -84,9 +84,9 @@ public final class Push {
         return with(copy -> copy.fields.put("store", store));
     }
 
-    /** Only these devices. An empty list means every device. */
+    /** Only these devices, at least one. */
     public Push devices(List<String> devices) {
-        return with(copy -> copy.fields.set("devices", Json.array(List.copyOf(devices))));
+        return with(copy -> copy.fields.set("devices", Json.array(Names.nonEmpty("devices", devices))));
     }
 
     /** Not these connections. Nulls are skipped, which unregistered sockets have as their ID. */
@@ -158,6 +158,14 @@ public final class Push {
     /** Body of an HTTP request. Jackson writes bytes as base64. */
     ObjectNode body() {
         return bytes == null ? fields() : fields().put("data_b64", bytes);
+    }
+
+    /** The same for a list of users or topics, whose routes have no rate. */
+    ObjectNode bodyForList() {
+        if (options.fields.has("rate_per_s")) {
+            throw new IllegalArgumentException("ratePerSecond: a push to a list of users or topics has no rate");
+        }
+        return body();
     }
 
     /** Size of the payload as the cluster counts it. */

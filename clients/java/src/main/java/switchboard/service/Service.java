@@ -29,6 +29,9 @@ public final class Service implements Sender, AutoCloseable {
     /** Outcomes of a user in a list that have a report. */
     private static final Set<String> SENT = Set.of("delivered", "partial", "failed", "accepted");
 
+    /** Fields by which an item of a batch can name its receiver. */
+    private static final Set<String> BATCH_RECEIVERS = Set.of("user", "connection", "topic");
+
     private final Cluster cluster;
     private final Freshness freshness;
 
@@ -51,8 +54,11 @@ public final class Service implements Sender, AutoCloseable {
 
     /** Message of a batch to a user, a connection or a topic. */
     public record Item(Receiver receiver, Push push) {
-        /** Refuses what a batch would drop: it has one idempotency key and one deadline. */
+        /** Refuses what a batch lacks: other receivers, and a key or a deadline for each item. */
         public Item {
+            if (!BATCH_RECEIVERS.contains(receiver.field.fieldNames().next())) {
+                throw new IllegalArgumentException("receiver: an item goes to a user, a connection or a topic");
+            }
             if (push.hasKeyOrDeadline()) {
                 throw new IllegalArgumentException("push: an item has no idempotency key or deadline of its own");
             }
@@ -77,7 +83,7 @@ public final class Service implements Sender, AutoCloseable {
     @Override
     public CompletableFuture<PushResult> push(Receiver receiver, Push push) {
         String key = push.keyOrRandom();
-        ObjectNode body = receiver.field.has("topics") ? push.body().setAll(receiver.field) : push.body();
+        ObjectNode body = receiver.field.has("topics") ? push.bodyForList().setAll(receiver.field) : push.body();
         Cluster.Request request = post(receiver.path, body, key, push.trace());
 
         return new RepeatedRequest<>(cluster, request, push.deadlineMs(cluster), push.timeoutMs(),
@@ -88,7 +94,7 @@ public final class Service implements Sender, AutoCloseable {
     public CompletableFuture<Map<String, PushResult>> pushToUsers(Collection<String> users, Push push) {
         String key = push.keyOrRandom();
         List<String> names = List.copyOf(users);
-        ObjectNode body = push.body().set("users", Json.array(names));
+        ObjectNode body = push.bodyForList().set("users", Json.array(names));
         Cluster.Request request = post("/v1/users:push", body, key, push.trace());
 
         return new RepeatedRequest<>(cluster, request, push.deadlineMs(cluster), push.timeoutMs(), (answer, lost) -> {

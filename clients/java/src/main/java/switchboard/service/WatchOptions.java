@@ -1,6 +1,7 @@
 package switchboard.service;
 
 import java.time.Duration;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.TreeMap;
@@ -31,8 +32,11 @@ public final class WatchOptions {
         return after(Long.toString(revision));
     }
 
-    /** Only these types, such as {@code user.online}. None means all but those of member rules. */
+    /** Only these types, at least one. The default is all but those of member rules. */
     public WatchOptions types(String... types) {
+        for (String type : Names.nonEmpty("types", List.of(types))) {
+            Names.checked("types", type, 1, Names.NAME_BYTES_MAX);
+        }
         return with("types", String.join(",", types));
     }
 
@@ -48,7 +52,10 @@ public final class WatchOptions {
 
     /** Only events of the topics with this name or pattern. */
     public WatchOptions topic(String pattern) {
-        return with("topic", Objects.requireNonNull(pattern, "pattern"));
+        if (pattern.isEmpty()) {
+            throw new IllegalArgumentException("topic: the pattern is empty");
+        }
+        return with("topic", pattern);
     }
 
     /** Grace period for {@code user.offline}, up to 5 minutes. */
