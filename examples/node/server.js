@@ -18,6 +18,9 @@ const {
 /** Longest user ID that Switchboard accepts. */
 const USER_BYTES_MAX = 255;
 
+/** Size of the unwritten frames at which a client gets no further answer, and is dropped. */
+const BACKLOG_BYTES_MAX = 32 << 20;
+
 /** Time over which a stopping server sends its clients away, so that they reconnect in turn. */
 const DRAIN_MS = 2000;
 
@@ -66,7 +69,10 @@ sockets.on('connection', async (socket, request) => {
   socket.on('close', () => registry.unregister(connection));
   socket.on('pong', () => silent.delete(socket));
   socket.on('message', async (data) => {
-    if (await registry.mayServe(connection)) send(socket, { from: NAME, echo: String(data) });
+    if (!(await registry.mayServe(connection))) return;
+    // The registry limits only its own writes.
+    if (socket.bufferedAmount > BACKLOG_BYTES_MAX) socket.terminate();
+    else send(socket, { from: NAME, echo: String(data) });
   });
 
   // This waits for the registration, so every push after the welcome finds the user.

@@ -31,11 +31,14 @@ class Client:
     def __init__(self, websocket: web.WebSocketResponse, transport: asyncio.Transport | None) -> None:
         self.websocket = websocket
         self.transport = transport
+        self.turn = asyncio.Lock()
 
     async def push(self, message: object) -> bool:
         deadline = asyncio.get_running_loop().call_later(WRITE_MS / 1000, self.drop)
         try:
-            await self.websocket.send_json(message)
+            # Of concurrent writes to a full socket, aiohttp would hold up only some.
+            async with self.turn:
+                await self.websocket.send_json(message)
         except ConnectionError:
             return False
         finally:

@@ -13,12 +13,22 @@ const PROBE = { pauseMs: 20, stallMs: Number(SHORT_MS) / 3 };
 /** Messages that exceed the buffers of a socket, and stay below the write queue of a library. */
 const FILL = { data: 'x'.repeat(60_000), count: 300 };
 
+/**
+ * Message of 1 MB, and the numbers of them that exceed the buffers of a socket, and those together
+ * with the write queue of a library.
+ */
+const FLOOD = { data: 'x'.repeat(1_000_000), beyondSocket: 20, beyondQueue: 56 };
+
+/** Small pushes behind a full socket, none of which may count as written. */
+const LATE = { count: 3, push: { event: 'late', data: 1, timeout_ms: 300 } };
+
 /** Close code of a server that goes down. */
 const GOING_AWAY = 1001;
 
 export const DUTIES = new Map([
   ['ping', ping],
   ['write', write],
+  ['backlog', backlog],
   ['drain', drain],
   ['sigterm', sigterm],
 ]);
@@ -49,9 +59,29 @@ async function write(example) {
   const visitor = await example.connect();
   visitor.socket.pause();
 
-  if (example.isOcpp) requestLongAnswers(visitor);
-  else await pushUntilOffline(example, visitor);
+  if (example.isOcpp) requestLongAnswers(visitor, FILL.data, FILL.count);
+  else await pushUntilOffline(example, visitor, { data: FILL.data }, FILL.count);
   await assertDropped(example, visitor, 'with a stuck write');
+}
+
+/** @param {Example} example */
+async function backlog(example) {
+  await example.runSteadily();
+  const visitor = await example.connect();
+  visitor.socket.pause();
+
+  if (example.isOcpp) {
+    requestLongAnswers(visitor, FLOOD.data, FLOOD.beyondQueue);
+  } else {
+    const flood = { data: FLOOD.data, ack: 'none' };
+    await pushUntilOffline(example, visitor, flood, FLOOD.beyondSocket);
+
+    const late = Array.from({ length: LATE.count }, () => example.service.push({ user: visitor.user }, LATE.push));
+    assert(!(await Promise.all(late)).includes('delivered'), 'a push counts as written while it waits in memory');
+
+    await pushUntilOffline(example, visitor, flood, FLOOD.beyondQueue - FLOOD.beyondSocket);
+  }
+  await assertDropped(example, visitor, `for whom ${FLOOD.beyondQueue} MB wait`);
 }
 
 /** @param {Example} example */
@@ -117,22 +147,26 @@ function measureDelays({ socket }) {
 /**
  * OCPP has no pushes, but each answer repeats the ID of its request.
  * @param {Visitor} charger
+ * @param {string} padding of each ID
+ * @param {number} total
  */
-function requestLongAnswers(charger) {
-  for (let count = 0; count < FILL.count; count++) {
-    charger.socket.send(JSON.stringify([2, `${count}${FILL.data}`, 'Heartbeat', {}]));
+function requestLongAnswers(charger, padding, total) {
+  for (let count = 0; count < total; count++) {
+    charger.socket.send(JSON.stringify([2, `${count}${padding}`, 'Heartbeat', {}]));
   }
 }
 
 /**
  * @param {Example} example
  * @param {Visitor} visitor
+ * @param {{ data: string, ack?: string }} push
+ * @param {number} total
  */
-async function pushUntilOffline({ service }, { user }) {
-  for (let count = 0; count < FILL.count; count++) {
+async function pushUntilOffline({ service }, { user }, push, total) {
+  for (let count = 0; count < total; count++) {
     const outcome = await eventually('a stuck write ends, or its user goes offline', async () => {
-      const latest = await service.push({ user }, { event: 'fill', data: FILL.data });
-      return ['delivered', 'offline'].includes(latest) && latest;
+      const latest = await service.push({ user }, { event: 'fill', ...push });
+      return ['delivered', 'accepted', 'offline'].includes(latest) && latest;
     });
     if (outcome === 'offline') return;
   }

@@ -87,7 +87,7 @@ test('a room spans the workers of the chat server', LIMIT, async (t) => {
 });
 
 test('the excerpt in the guide runs, and outlives bad clients', LIMIT, async (t) => {
-  const excerpt = `${/```js\n([^]*?)```/.exec(readFileSync(`${process.env.GUIDE}`, 'utf8'))?.[1]}`;
+  const excerpt = `${/```js\n([^]*?)```/.exec(readFileSync(`${process.env.CHECKOUT}/docs/guides/own-servers.md`, 'utf8'))?.[1]}`;
   const listener = "({ host: '127.0.0.1', port: 0 }, function () { console.log(`ws://127.0.0.1:${this.address().port}`); })";
   const program = excerpt.replace(/apis: '.*'/, `apis: '${apis}'`).replace('({ port: 8000 })', () => listener);
   assert.doesNotMatch(program, /:\s?8[01]0[012]\b/);

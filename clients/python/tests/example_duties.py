@@ -16,8 +16,8 @@ class Duties(unittest.TestCase):
         script = COPIES / "clients/conformance/duties.js"
         subprocess.run(["node", script, "--path", "/ws", "--server", server, *duties], check=True)
 
-    def test_the_example_for_fastapi_has_all_four(self) -> None:
+    def test_the_example_for_fastapi_has_all(self) -> None:
         self.check("own-servers/fastapi")
 
-    def test_the_example_for_aiohttp_has_a_write_deadline_and_sends_its_clients_away(self) -> None:
-        self.check("python", "write", "drain", "sigterm")
+    def test_the_example_for_aiohttp_limits_its_writes_and_sends_its_clients_away(self) -> None:
+        self.check("python", "write", "backlog", "drain", "sigterm")

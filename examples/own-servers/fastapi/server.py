@@ -2,7 +2,7 @@
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Awaitable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 
@@ -34,24 +34,26 @@ class Client:
 
     socket: WebSocket
     stuck: asyncio.Event = field(default_factory=asyncio.Event)
+    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def push(self, message: Message) -> bool:
         data = message.get("data")
         if isinstance(data, bytes):
-            return await self.write(self.socket.send_bytes(data))
-        return await self.write(self.socket.send_json(message))
+            return await self.write(lambda: self.socket.send_bytes(data))
+        return await self.write(lambda: self.socket.send_json(message))
 
     async def close(self, code: int, reason: str) -> None:
-        await self.write(self.socket.close(code, reason))
+        await self.write(lambda: self.socket.close(code, reason))
 
     async def missed(self) -> None:
         """The client then loads its state again."""
         await self.push({"event": "missed"})
 
-    async def write(self, sending: Awaitable[None]) -> bool:
+    async def write(self, send: Callable[[], Awaitable[None]]) -> bool:
         try:
-            async with asyncio.timeout(WRITE):
-                await sending
+            # At the first room in the socket, uvicorn would let all waiting writes pass.
+            async with asyncio.timeout(WRITE), self.turn:
+                await send()
         except TimeoutError:
             self.stuck.set()
             return False

@@ -54,12 +54,13 @@ function onStop(stop) {
  * @param {string} room
  */
 async function serve(registry, socket, user, room) {
-  const send = (/** @type {object} */ frame) => {
+  // The registry limits the writes that wait, and the deadline ends a client that stops reading.
+  const send = async (/** @type {object} */ frame) => {
     const text = JSON.stringify(frame);
-    // A client that stops reading would fill the memory.
     const deadline = setTimeout(() => socket.terminate(), Number(WRITE_MS));
-    socket.send(text, () => clearTimeout(deadline));
-    return socket.readyState === socket.OPEN;
+    const error = await new Promise((resolve) => socket.send(text, resolve));
+    clearTimeout(deadline);
+    return !error;
   };
 
   const registration = registry.register(user, {

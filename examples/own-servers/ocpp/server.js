@@ -9,6 +9,9 @@ const { HOST = '127.0.0.1', PORT = '9000', PING_MS = '30000', WRITE_MS = '10000'
 
 /** @typedef {import('ocpp-rpc').RPCClient & { handshake: { request: IncomingMessage } }} Charger */
 
+/** Size of the unwritten messages at which a charger is dropped. */
+const BACKLOG_BYTES_MAX = 32 << 20;
+
 /** Connected chargers, each with the function that sends it away. @type {Set<() => void>} */
 const dismissals = new Set();
 const sendAway = () => {
@@ -81,7 +84,7 @@ function passOn(error) {
 }
 
 /**
- * Drops a charger whose socket stays full, because its answers would fill the memory.
+ * Drops a charger that stops reading, because its messages would fill the memory.
  * @param {Charger} charger
  */
 function limitWrites(charger) {
@@ -90,7 +93,8 @@ function limitWrites(charger) {
   let deadline;
 
   charger.on('message', () => {
-    if (socket.writableNeedDrain) deadline ??= setTimeout(() => socket.destroy(), Number(WRITE_MS));
+    if (socket.writableLength > BACKLOG_BYTES_MAX) socket.destroy();
+    else if (socket.writableNeedDrain) deadline ??= setTimeout(() => socket.destroy(), Number(WRITE_MS));
   });
   socket.on('drain', () => {
     clearTimeout(deadline);

@@ -14,6 +14,9 @@ const TIMEOUT_MS = 1900;
 /** Writes that may wait beyond that time: for a socket that takes none, and for any socket. */
 const OVERDUE_MAX = { stuck: 1024, any: 16_384 };
 
+/** Size of the writes that may wait for a socket. It equals the credit of a session stream. */
+export const BACKLOG_BYTES_MAX = 32 * 2 ** 20;
+
 /**
  * Push for a client or a process.
  * @typedef {object} Message
@@ -28,8 +31,8 @@ const OVERDUE_MAX = { stuck: 1024, any: 16_384 };
 /**
  * Socket of your server.
  * @typedef {object} Client
- * @property {(message: Message) => boolean | Promise<boolean>} push writes a message of a service;
- *   false if the socket is closed
+ * @property {(message: Message) => boolean | Promise<boolean>} push writes a message of a service,
+ *   and resolves when the socket has taken it; false if the socket is closed
  * @property {(message: Message) => boolean | Promise<boolean>} [published] writes a message that a
  *   client of a gateway has published, with any `event` and `data`. Without this method the socket
  *   gets no such message
@@ -55,7 +58,7 @@ const OVERDUE_MAX = { stuck: 1024, any: 16_384 };
 /**
  * @typedef {Receipt | Promise<Receipt>} Outcome
  * @typedef {{ serial: number, client: Pick<Client, 'push' | 'published' | 'ask'>,
- *   writeStarts?: number[], writtenAt?: number }} Receiver
+ *   writeStarts?: number[], writtenAt?: number, backlogBytes?: number }} Receiver
  */
 
 /** @type {Record<'written' | 'gone' | 'timeout', Receipt>} */
@@ -75,12 +78,13 @@ export class Deliveries {
   /**
    * Writes a message to clients, and returns a receipt for each. If all clients answer at once,
    * this needs no promise and no timer.
-   * @param {{ kind: string, id: string, keyed?: boolean, ack?: string, timeout_ms?: number }} push
+   * @param {{ kind: string, id: string, keyed?: boolean, ack?: string, timeout_ms?: number,
+   *   bytes?: number }} push
    * @param {Message} message
    * @param {(Receiver | Receipt)[]} targets receivers, or known receipts
    * @returns {Receipt[] | Promise<Receipt[]>}
    */
-  write({ kind, id, keyed, ack, timeout_ms = TIMEOUT_MS }, message, targets) {
+  write({ kind, id, keyed, ack, timeout_ms = TIMEOUT_MS, bytes = 0 }, message, targets) {
     // A message to the process need not become JSON again.
     const error = kind === 'session' ? undefined : depthError(message.data);
     if (error) {
@@ -97,7 +101,7 @@ export class Deliveries {
 
     const outcomes = targets.map((target) => {
       if ('status' in target) return target;
-      const write = () => this.#writeTo(target, message, expiry?.signal);
+      const write = () => this.#writeTo(target, message, bytes, expiry?.signal);
       return fingerprint === undefined ? write() : this.#recent.once(id, fingerprint, target.serial, write);
     });
     const isOpen = outcomes.some((outcome) => outcome instanceof Promise);
@@ -111,17 +115,18 @@ export class Deliveries {
   /**
    * @param {Receiver} receiver
    * @param {Message} message
+   * @param {number} bytes of the message
    * @param {AbortSignal | undefined} signal of a push that wants an acknowledgement
    * @returns {Outcome}
    */
-  #writeTo(receiver, message, signal) {
+  #writeTo(receiver, message, bytes, signal) {
     const { client } = receiver;
     try {
       const asked = signal && !message.from && client.ask;
       const result = asked ? asked.call(client, message, signal) : handOver(client, message);
       if (!asked && typeof result === 'boolean') return receiptOf(result);
 
-      const receipt = asked ? Promise.resolve(result).then(acknowledged) : this.#awaitWrite(receiver, result);
+      const receipt = asked ? Promise.resolve(result).then(acknowledged) : this.#awaitWrite(receiver, result, bytes);
       return receipt.catch((error) => this.#failure(error, signal));
     } catch (error) {
       return this.#failure(error, signal);
@@ -131,10 +136,12 @@ export class Deliveries {
   /**
    * @param {Receiver} receiver
    * @param {unknown} write result of `push`
+   * @param {number} bytes
    */
-  async #awaitWrite(receiver, write) {
+  async #awaitWrite(receiver, write, bytes) {
     receiver.writeStarts ??= [];
     receiver.writeStarts.push(performance.now());
+    receiver.backlogBytes = (receiver.backlogBytes ?? 0) + bytes;
     this.queued++;
 
     try {
@@ -142,6 +149,7 @@ export class Deliveries {
     } finally {
       receiver.writeStarts.shift();
       receiver.writtenAt = performance.now();
+      receiver.backlogBytes -= bytes;
       this.queued--;
     }
   }
@@ -158,10 +166,12 @@ export class Deliveries {
 }
 
 /**
- * Whether a socket has too many overdue writes. A burst of any size leaves a quick client open.
+ * Whether a socket has too many bytes to write, or too many overdue writes. A burst of small
+ * messages leaves a quick client open.
  * @param {Receiver} receiver
  */
-export function isSlow({ writeStarts, writtenAt = -Infinity }) {
+export function isSlow({ writeStarts, writtenAt = -Infinity, backlogBytes = 0 }) {
+  if (backlogBytes >= BACKLOG_BYTES_MAX) return true;
   if (!writeStarts || writeStarts.length < OVERDUE_MAX.stuck) return false;
 
   const overdueBefore = performance.now() - TIMEOUT_MS;

@@ -71,6 +71,8 @@ export class Entry {
   writeStarts;
   /** End of the latest of such writes. @type {number | undefined} */
   writtenAt;
+  /** Size of the unfinished writes. */
+  backlogBytes = 0;
 
   /**
    * Throws a `TypeError` for an invalid user or option.

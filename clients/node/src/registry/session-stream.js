@@ -193,9 +193,9 @@ export class SessionStream {
 
     try {
       const message = isBinary ? decodeBinary(data) : JSON.parse(data.toString());
-      if (!Array.isArray(message)) return this.#handle(message);
+      if (!Array.isArray(message)) return this.#handle(message, data.length);
       for (const frame of message) {
-        if (!this.isClosed) this.#handle(frame);
+        if (!this.isClosed) this.#handle(frame, Math.ceil(data.length / message.length));
       }
     } catch (error) {
       // The sender of a delivery that is lost with its stream follows up with a notice.
@@ -204,9 +204,12 @@ export class SessionStream {
     }
   }
 
-  /** @param {any} frame */
-  #handle(frame) {
-    if (frame.seq !== undefined) return this.#serve(frame);
+  /**
+   * @param {any} frame
+   * @param {number} bytes its share of the message
+   */
+  #handle(frame, bytes) {
+    if (frame.seq !== undefined) return this.#serve(frame, bytes);
 
     if (frame.type === 'response') {
       const onResponse = this.#requests[frame.re];
@@ -241,12 +244,16 @@ export class SessionStream {
     }, this.hello.heartbeat_ms / CHECKS_PER_HEARTBEAT);
   }
 
-  /** @param {{ type: string, seq: number, body: any }} frame */
-  #serve(frame) {
+  /**
+   * @param {{ type: string, seq: number, body: any }} frame
+   * @param {number} bytes
+   */
+  #serve(frame, bytes) {
     const { type, seq, body } = frame;
     this.#received = seq;
     if (type !== 'deliver' && type !== 'query') return this.#answer(seq, {});
 
+    body.bytes = bytes;
     if ('traceparent' in frame) body.trace = traceOf(frame);
     if (typeof body.data_b64 === 'string') body.data = Buffer.from(body.data_b64, 'base64');
 

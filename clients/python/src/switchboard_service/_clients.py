@@ -29,11 +29,24 @@ class Message(_Origin, total=False):
     """Any JSON value, or bytes."""
 
 
+class IncomingMessage(dict[str, Any]):
+    """`Message` with attributes, which a server that writes the whole message leaves out."""
+
+    size: int
+    trace: dict[str, str]
+
+
+def size_of(message: Message) -> int:
+    """Bytes of the frame that has brought a message."""
+    return getattr(message, "size", 0)
+
+
 class Client(Protocol):
     """Socket of your server."""
 
     async def push(self, message: Message, /) -> bool:
-        """Writes a message of a service. Returns False if the socket is closed."""
+        """Writes a message of a service, and returns when the socket has taken it. Returns False if
+        the socket is closed."""
 
     async def close(self, code: int, reason: str, /) -> None:
         """Closes the socket."""

@@ -41,12 +41,14 @@ def result(seq: int, body: Json, bytes_max: int) -> bytes:
 
 
 def parse(message: bytes, is_binary: bool) -> Json:
-    """Frame of a message, with a binary payload as bytes in `data`, and a `trace` beside it."""
+    """Frame of a message, with a binary payload as bytes in `data`. The body of a delivery also
+    gets the `size` of the message, and its `trace`."""
     end = 4 + int.from_bytes(message[:4]) if is_binary else len(message)
     text = message[4:end] if is_binary else message
     frame: Json = read_json(text)
 
     if frame.get("type") == "deliver":
+        frame["body"]["size"] = len(message)
         if "traceparent" in frame:
             frame["body"]["trace"] = read_trace(frame)
 

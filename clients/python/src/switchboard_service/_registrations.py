@@ -56,6 +56,10 @@ class Registration:
     _internal_topics: Collection[str | None] = field(default=(), repr=False)
     """Topics by which an adapter finds the socket. No member rule covers them."""
     _overdue_writes: int = field(default=0, repr=False)
+    _backlog_bytes: int = field(default=0, repr=False)
+    """Size of the unfinished writes."""
+    _limits_backlog: bool = field(default=False, repr=False)
+    """Whether its client drops messages beyond a limit of its own, and so is never too slow."""
     _closing: asyncio.Task[None] | None = field(default=None, repr=False)
     """Call of `close`, if the registry has ended the registration."""
 

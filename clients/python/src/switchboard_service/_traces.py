@@ -3,16 +3,10 @@
 Servers pass whole messages to their clients, so the context is no key of a message.
 """
 
-from typing import Any, cast
-
 from ._clients import Message
 from ._encoding import Json
 
 Trace = dict[str, str]
-
-
-class _TracedMessage(dict[str, Any]):
-    trace: Trace
 
 
 def trace_of(message: Message) -> Trace:
@@ -22,9 +16,3 @@ def trace_of(message: Message) -> Trace:
 
 def read_trace(frame: Json) -> Trace:
     return {name: frame[name] for name in ("traceparent", "tracestate") if name in frame}
-
-
-def with_trace(message: Message, trace: Trace) -> Message:
-    traced = _TracedMessage(message)
-    traced.trace = trace
-    return cast(Message, traced)

@@ -7,11 +7,10 @@ from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, NamedTuple, cast
 
-from ._clients import AcknowledgingClient, Message, PeerClient
+from ._clients import AcknowledgingClient, IncomingMessage, Message, PeerClient, size_of
 from ._encoding import Json, plain_payload
 from ._registrations import Registration
 from ._session import Session
-from ._traces import with_trace
 
 REMEMBERED_MAX = 65_536
 """Number of remembered writes, as in the gateways of Switchboard."""
@@ -22,8 +21,11 @@ TIMEOUT_MS = 1900
 OVERDUE_MAX = 1024
 """Writes that may wait for one socket beyond their timeout."""
 
+BACKLOG_BYTES_MAX = 32 << 20
+"""Size of the writes that may wait for one socket. It equals the credit of a session stream."""
+
 TOO_SLOW = 4130
-"""Close code of a socket at that limit."""
+"""Close code of a socket at one of these limits."""
 
 PROCESS = 0
 """Serial under which the messages to the process itself are remembered."""
@@ -60,7 +62,6 @@ class Writes:
         """Starts the writes at once, which keeps pushes in order."""
         message, fingerprint = _content(push)
         within = push.get("timeout_ms", TIMEOUT_MS) / 1000
-        trace = push.get("trace")
 
         def start(registration: Registration | None, topic: str | None) -> Write:
             if registration is None:
@@ -70,10 +71,7 @@ class Writes:
             if "data_error" in push:
                 return {"status": "refused"}
 
-            own: Message = message if topic is None else {**message, "topic": topic}
-            if trace:
-                own = with_trace(own, trace)
-
+            own = message if topic is None else _annotated({**message, "topic": topic}, push)
             key = push["id"], registration.serial
             return self._once(key, fingerprint, lambda: self._write(registration, own, push, within))
 
@@ -85,9 +83,6 @@ class Writes:
     def to_process(self, push: Json, handle: Callable[[Message], Coroutine[Any, Any, Json]]) -> bool:
         """Starts the handler of a message to the process. False: the ID is that of other data."""
         message, fingerprint = _content(push)
-        if trace := push.get("trace"):
-            message = with_trace(message, trace)
-
         write = self._once((push["id"], PROCESS), fingerprint, lambda: handle(message))
         return isinstance(write, asyncio.Task)
 
@@ -100,7 +95,7 @@ class Writes:
     def _refusal(self, registration: Registration) -> Json | None:
         if not self._session.is_open(registration):
             return {"status": "gone"}
-        if registration._overdue_writes >= OVERDUE_MAX:
+        if _is_slow(registration):
             self._session.dropped_writes += 1
             self._session.evict(registration, TOO_SLOW, "slow_consumer", end_reason="slow_consumer")
             return {"status": "slow"}
@@ -131,13 +126,9 @@ class Writes:
         client = registration._client
         self._session.queued_writes += 1
         try:
-            if "from" in message:
-                # A socket that takes no published messages misses nothing, so its write succeeds.
-                is_written = not hasattr(client, "published") or await cast(PeerClient, client).published(message)
-                return {"status": "written" if is_written else "gone"}
-            if push.get("ack") == "client" and hasattr(client, "ask"):
+            if push.get("ack") == "client" and "from" not in message and hasattr(client, "ask"):
                 return await self._ask(cast(AcknowledgingClient, client), message, within)
-            return {"status": "written" if await client.push(message) else "gone"}
+            return {"status": "written" if await _hand_over(registration, message) else "gone"}
         finally:
             self._session.queued_writes -= 1
 
@@ -154,9 +145,36 @@ class Writes:
             return {"status": "acked", "reply_error": "invalid"}
 
 
+def _is_slow(registration: Registration) -> bool:
+    is_full = registration._overdue_writes >= OVERDUE_MAX or registration._backlog_bytes >= BACKLOG_BYTES_MAX
+    return is_full and not registration._limits_backlog
+
+
+async def _hand_over(registration: Registration, message: Message) -> bool:
+    client = registration._client
+    size = size_of(message)
+
+    registration._backlog_bytes += size
+    try:
+        if "from" not in message:
+            return await client.push(message)
+        # A socket that takes no published messages misses nothing, so its write succeeds.
+        return not hasattr(client, "published") or await cast(PeerClient, client).published(message)
+    finally:
+        registration._backlog_bytes -= size
+
+
+def _annotated(fields: Json, push: Json) -> Message:
+    message = IncomingMessage(fields)
+    message.size = push.get("size", 0)
+    if trace := push.get("trace"):
+        message.trace = trace
+    return cast(Message, message)
+
+
 def _content(push: Json) -> tuple[Message, bytes | None]:
     """Message of a push, and its fingerprint if the push can come again."""
-    message = cast(Message, {name: push[name] for name in ("event", "data", "from") if name in push})
+    message = _annotated({name: push[name] for name in ("event", "data", "from") if name in push}, push)
     return message, _fingerprint(message) if push.get("keyed") else None
 
 
