@@ -61,7 +61,7 @@ test_bun() {
 test_socket_io() {
     use_node
     use_npm "socket.io@$(version socket.io)"
-    with_cluster clients/node/test/with-cluster socket-io-{lifecycle,joins}.js
+    with_cluster clients/node/test/with-cluster socket-io-{lifecycle,joins,stalls}.js
     [[ $end == oldest ]] || equals_redis socket.io mixed
 }
 
@@ -81,13 +81,13 @@ test_python() {
 test_python_socketio() {
     use_python "$(version python)"
     equals_redis python-socketio mixed
-    python_tests socketio_{users,rooms,deployed}
+    python_tests socketio_{users,rooms,deployed} stalls.{AsyncSocketIo,BlockingSocketIo,SocketIoUnderDaphne}
 }
 
 test_channels() {
     use_python "$(version python)"
     equals_redis channels uvicorn
-    python_tests channels_{layer,users,deployed}
+    python_tests channels_{layer,users,deployed} stalls.ChannelsUnder{Uvicorn,Daphne}
 }
 
 # From Python 3.14 on, all greenlets of a thread share the current task of asyncio.

@@ -87,9 +87,10 @@ export async function listen(http) {
  * @param {TestContext} t
  * @param {string} url
  * @param {{ user?: unknown, rooms?: unknown[] }} [auth]
+ * @param {'websocket' | 'polling'} [transport]
  */
-export async function connect(t, url, auth = {}) {
-  const socket = dial(url, { auth, transports: ['websocket'], forceNew: true, reconnection: false, timeout: PATIENCE_MS });
+export async function connect(t, url, auth = {}, transport = 'websocket') {
+  const socket = dial(url, { auth, transports: [transport], forceNew: true, reconnection: false, timeout: PATIENCE_MS });
   /** @type {any[][]} */
   const events = [];
   t.after(() => socket.close());

@@ -23,6 +23,19 @@ export function hold(connection) {
 }
 
 /**
+ * Calls a function as soon as no packet so far is held, and returns its result.
+ * @template T
+ * @param {Connection} connection
+ * @param {() => T | Promise<T>} next
+ * @returns {T | Promise<T>}
+ */
+export function afterHolds(connection, next) {
+  const held = byConnection.get(connection);
+  if (!held?.isHolding) return next();
+  return new Promise((resolve) => held.addMark(() => resolve(next())));
+}
+
+/**
  * Number of the packets that a connection has written since its first hold.
  * @param {Connection} connection
  */
@@ -32,7 +45,7 @@ export function writesOf(connection) {
 
 class HeldPackets {
   writes = 0;
-  /** @type {({ isOpen: boolean } | Write)[]} */
+  /** @type {({ isOpen: boolean } | Write | (() => void))[]} */
   #queue = [];
   /** @type {(...write: Write) => void} */
   #write;
@@ -58,6 +71,15 @@ class HeldPackets {
     };
   }
 
+  get isHolding() {
+    return this.#queue.length > 0;
+  }
+
+  /** @param {() => void} onPassed runs when the packets so far have passed */
+  addMark(onPassed) {
+    this.#queue.push(onPassed);
+  }
+
   addGate() {
     const gate = { isOpen: false };
     this.#queue.push(gate);
@@ -73,6 +95,7 @@ class HeldPackets {
   #flush(count) {
     for (const item of this.#queue.splice(0, count)) {
       if (Array.isArray(item)) this.#write(...item);
+      else if (typeof item === 'function') item();
     }
   }
 }

@@ -1,5 +1,6 @@
 /** Socket in the directory: its user, the topics of its rooms, and pushes and calls for it. */
-import { hold, writesOf } from './hold.js';
+import { backlogOf } from './backlog.js';
+import { afterHolds, hold, writesOf } from './hold.js';
 import { JOIN_WITHIN_MS, roomOf, roomTopic, textOf } from './routes.js';
 
 /**
@@ -15,12 +16,16 @@ import { JOIN_WITHIN_MS, roomOf, roomTopic, textOf } from './routes.js';
 /** Default limit of the connections of a user. Socket.IO has none. */
 const CONNECTIONS_MAX = 2 ** 32 - 1;
 
+/** Close code of a client that would not read its last packets either. */
+const SLOW = 4130;
+
 /** Close codes after which the client should connect again. */
-const TEMPORARY = [1001, 1012, 1013, 4105];
+const TEMPORARY = [1001, 1012, 1013, 4105, SLOW];
 
 export class Member {
   #hub;
   #socket;
+  #backlog;
   /** @type {Registration | undefined} */
   #registration;
   /** Topics of the targeted rooms. @type {Map<Room, string>} */
@@ -51,6 +56,7 @@ export class Member {
   constructor(hub, socket) {
     this.#hub = hub;
     this.#socket = socket;
+    this.#backlog = backlogOf(socket.conn, hub.internals.log);
   }
 
   /**
@@ -187,7 +193,9 @@ export class Member {
   push(message) {
     if (this.#isEarly) return this.#later().then(() => this.push(message));
     if (this.#hasEnded) return false;
-    return this.#socket.emit(message.event || 'message', message.data);
+
+    this.#socket.emit(message.event || 'message', message.data);
+    return afterHolds(this.#socket.conn, () => this.#backlog.written());
   }
 
   /** @param {Message} message */
@@ -227,7 +235,7 @@ export class Member {
     this.end();
     this.#socket.emit('switchboard:close', { code, reason });
     // The client connects again by itself only after a lost transport.
-    if (TEMPORARY.includes(code)) this.#socket.conn.close();
+    if (TEMPORARY.includes(code)) this.#socket.conn.close(code === SLOW);
     else this.#socket.disconnect();
   }
 

@@ -14,6 +14,7 @@ from .._registry import Registry
 from .._relay import AdapterStatus, RelaySettings, status_of
 from .._relay.keys import check_key
 from .admission import UserFunction, admit
+from .backlog import pace_writers
 from .compatibility import HAS_PRE_CONNECT
 from .flask_channel import warn_if_ignored
 from .members import Member
@@ -156,12 +157,13 @@ class Hooks:
         self._disconnect_sockets = server._handle_eio_disconnect
         server._handle_eio_disconnect = expose(self._end_connection)
         server.eio.on("disconnect", server._handle_eio_disconnect)
+        server.eio.send_packet = self._send_or_hold
+        pace_writers(server.eio)
         if not (self._user or self._setup.routes.patterns):
             return
 
         self._trigger = server._trigger_event
         server._trigger_event = expose(self._trigger_and_admit)
-        server.eio.send_packet = self._send_or_hold
 
         if self._user:
             self._take_event = server._handle_event
@@ -317,7 +319,7 @@ class Hooks:
 
         if self._setup.routes.patterns and event != "disconnect" and self.server.is_asyncio_based():
             # A task in which the handler enters a room begins before the acknowledgement leaves.
-            await self._setup.mode.give_way()
+            await self._setup.mode.sleep(0)
         return result
 
     async def _take_event_if_served(self, eio_sid: str, namespace: str | None, *arguments: Any) -> None:

@@ -60,8 +60,8 @@ class AsyncMode:
     async def result(self, future: Future[T]) -> T:
         return await asyncio.wrap_future(future)
 
-    async def give_way(self) -> None:
-        await asyncio.sleep(0)
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
 
     def is_task_of(self, function: str) -> bool:
         """Whether the current task runs only a call of this name, so that its caller may go on."""
@@ -91,8 +91,8 @@ class BlockingMode:
     async def result(self, future: Future[T]) -> T:
         return future.result()
 
-    async def give_way(self) -> None:
-        time.sleep(0)  # noqa: ASYNC251
+    async def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)  # noqa: ASYNC251
 
     def is_task_of(self, function: str) -> bool:
         return False

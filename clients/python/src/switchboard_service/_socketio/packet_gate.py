@@ -14,17 +14,13 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
 from .._relay.outbox import promise
+from .._writes import BACKLOG_BYTES_MAX
+from .backlog import AwaitedPacket, Backlog, cost_of, settle
 from .modes import settled
 
 if TYPE_CHECKING:
     from .peers import Peer
     from .server_state import ServerState
-
-BYTES_MAX = 32 << 20
-"""Size of the waiting packets at which the connection is closed."""
-
-PACKET_COST = 64
-"""Bytes that a packet counts beside its data."""
 
 _is_awaited = ContextVar("is_awaited", default=False)
 
@@ -42,6 +38,8 @@ def awaited_joins(is_awaited: bool = True) -> Iterator[None]:
 class PacketGate:
     def __init__(self, state: "ServerState", eio_sid: str) -> None:
         self.eio_sid = eio_sid
+        self.backlog = Backlog(state, eio_sid)
+        """Packets that have left, and that Engine.IO has not written yet."""
         self.peers: dict[str, Peer] = {}
         """Sockets by namespace."""
         self.joins: set[Future[None]] = set()
@@ -57,17 +55,13 @@ class PacketGate:
         self._size = 0
 
     @property
-    def has_overflowed(self) -> bool:
-        return self._size >= BYTES_MAX
-
-    @property
     def is_idle(self) -> bool:
         return not self.peers and self._held is None
 
     def holds(self, packet: Any) -> bool:
         """Keeps a packet for later, if it has to wait."""
         if self._held is None and not self._unawaited and not self._fenced():
-            self.passed += 1
+            self._count(packet)
             return False
 
         with self._lock:
@@ -75,15 +69,15 @@ class PacketGate:
             size_before = self._size
             if self._held is None:
                 self._held = deque()
-            if size_before < BYTES_MAX:
+            if size_before < BACKLOG_BYTES_MAX:
                 self._held.append(packet)
-                self._size += _cost(packet)
-            overflows = size_before < BYTES_MAX <= self._size
+                self._size += cost_of(packet)
+            overflows = size_before < BACKLOG_BYTES_MAX <= self._size
 
         if is_first:
             self._state.mode.spawn(self._release())
         if overflows:
-            self._state.mode.spawn(self._disconnect())
+            self._state.mode.spawn(self.backlog.disconnect())
         return True
 
     def begin_join(self, join: Future[None]) -> None:
@@ -115,7 +109,7 @@ class PacketGate:
 
     async def flush(self) -> None:
         """Sends the packets that wait only for joins, because the connection closes."""
-        while self._size < BYTES_MAX and (packet := self._next()) is not None:
+        while self._size < BACKLOG_BYTES_MAX and (packet := self._next()) is not None:
             await settled(self._state.send_packet(self.eio_sid, packet))
 
     def discard(self) -> None:
@@ -123,6 +117,10 @@ class PacketGate:
         with self._lock:
             if not self._held:
                 return
+
+            for packet in self._held:
+                if isinstance(packet, AwaitedPacket):
+                    settle(packet.written, False)
             self._held.clear()
             self._size = 0
 
@@ -163,15 +161,11 @@ class PacketGate:
             if not self._held or self._fenced():
                 return None
 
-            if self._size < BYTES_MAX:
-                self._size -= _cost(self._held[0])
-            self.passed += 1
+            if self._size < BACKLOG_BYTES_MAX:
+                self._size -= cost_of(self._held[0])
+            self._count(self._held[0])
             return self._held.popleft()
 
-    async def _disconnect(self) -> None:
-        self._state.relay.lose("slow", f"a client is disconnected, because {BYTES_MAX} bytes wait for it")
-        await settled(self._state.server.eio.disconnect(self.eio_sid))
-
-
-def _cost(packet: Any) -> int:
-    return len(packet.data or "") + PACKET_COST
+    def _count(self, packet: Any) -> None:
+        self.passed += 1
+        self.backlog.add(packet)

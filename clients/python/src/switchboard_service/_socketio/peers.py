@@ -8,13 +8,16 @@ from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from engineio.packet import MESSAGE, Packet
 from socketio.packet import EVENT
 
-from .._clients import Message
+from .._clients import Message, size_of
 from .._open_calls import IncomingCall
 from .._registrations import Registration
 from .._relay import Identity
 from .._relay.outbox import promise
+from .._writes import TOO_SLOW
+from .backlog import AwaitedPacket, settle
 from .modes import settled
 from .packet_gate import PacketGate, awaited_joins
 from .routes import topic_name
@@ -63,6 +66,8 @@ class Peer:
         """Rooms by topic. The number 1 and the text "1" share one; `None` is the namespace."""
         self._untargeted: dict[str, set[object]] = {}
         """The same for the other rooms, from the time when a member rule covers them."""
+        self._writes: set[Future[bool]] = set()
+        """Pushes that wait for the client. Only the loop of the relay changes this set."""
 
         self._relay.soon(self._begin)
 
@@ -137,7 +142,7 @@ class Peer:
 
             # A slow `disconnect` handler must not hold up the messages of all other sockets.
             state.mode.spawn(self._disconnect())
-            await state.mode.give_way()
+            await state.mode.sleep(0)
 
     async def _disconnect(self) -> None:
         await settled(self._state.server.disconnect(self.socket.sid, self.socket.namespace, ignore_queue=True))
@@ -147,6 +152,20 @@ class Peer:
         if not self.is_released:
             packet = server.packet_class(EVENT, namespace=self.socket.namespace, data=[event, data], id=ack)
             await settled(server._send_packet(self.gate.eio_sid, packet))
+
+    async def _emit_push(self, event: str, data: object, written: Future[bool]) -> None:
+        server = self._state.server
+        if self.is_released:
+            return
+
+        try:
+            encoded = server.packet_class(EVENT, namespace=self.socket.namespace, data=[event, data]).encode()
+            *parts, last = encoded if isinstance(encoded, list) else [encoded]
+            for packet in *(Packet(MESSAGE, part) for part in parts), AwaitedPacket(last, written):
+                await settled(server._send_eio_packet(self.gate.eio_sid, packet))
+        except Exception:
+            settle(written, False)
+            raise
 
     async def _emit_call(self, event: str, data: object, reply: Future[Any]) -> None:
         manager = self._state.manager
@@ -182,7 +201,9 @@ class Peer:
 
     def _end(self) -> None:
         for registration in filter(None, (self._registration, self._candidate)):
-            self._relay.unregister(registration, "slow_consumer" if self.gate.has_overflowed else None)
+            self._relay.unregister(registration, "slow_consumer" if self.gate.backlog.has_overflowed else None)
+        for written in self._writes:
+            settle(written, False)
 
     async def _register(self, identity: Identity) -> None:
         if self.is_released:
@@ -280,12 +301,16 @@ class Peer:
 
     async def push(self, message: Message) -> bool:
         event = message.get("event") or "message"
-        data = message.get("data")
         if not self._takes(event):
             return False
 
-        self._state.inbox.put(partial(self._emit, event, data), _size_of(data))
-        return True
+        written: Future[bool] = promise()
+        self._writes.add(written)
+        self._state.inbox.put(partial(self._emit_push, event, message.get("data"), written), size_of(message))
+        try:
+            return await asyncio.wrap_future(written)
+        finally:
+            self._writes.discard(written)
 
     async def published(self, message: Message) -> bool:
         return not self._relay.drops_published(message)
@@ -298,7 +323,11 @@ class Peer:
 
     async def close(self, code: int, reason: str) -> None:
         self.close_reason = CloseReason(code, reason)
-        self.kick_if_ended()
+        if code == TOO_SLOW:
+            # This client would not read a last event. It returns by itself after a lost connection.
+            self._state.mode.spawn(self.gate.backlog.disconnect())
+        else:
+            self.kick_if_ended()
 
     async def missed(self) -> None:
         self.tell_missed()

@@ -63,7 +63,7 @@ class Publisher:
             if congestion_end := outbox.congestion():
                 await mode.wait(congestion_end)
             elif next(self._emits) % EMITS_PER_TURN == 0:
-                await mode.give_way()
+                await mode.sleep(0)
         else:
             await self._await_receipt(outbox.request(data, topics, joins), state)
 

@@ -111,8 +111,7 @@ class Exchange:
             return None
 
         relay = self._open()
-        self._registrations[inbox] = relay.register(identity, Member(relay, self.inboxes, inbox, on_close))
-        return self._registrations[inbox]
+        return self._keep(inbox, relay.register(identity, Member(relay, self.inboxes, inbox, on_close)))
 
     async def may_serve(self, registration: Registration) -> bool:
         return await self._open().registry.may_serve(registration)
@@ -163,8 +162,14 @@ class Exchange:
         if registration is None:
             relay = self._open()
             member = Member(relay, self.inboxes, inbox) if "!" in inbox.name else NamedMember(relay, self, inbox)
-            registration = self._registrations[inbox] = relay.guest(member)
+            registration = self._keep(inbox, relay.guest(member))
         return self._open().enter(registration, topic)
+
+    def _keep(self, inbox: Inbox, registration: Registration) -> Registration:
+        # A full channel drops messages. Without the middleware, nothing could close its socket.
+        registration._limits_backlog = True
+        self._registrations[inbox] = registration
+        return registration
 
     def _unregister(self, inbox: Inbox) -> None:
         if registration := self._registrations.pop(inbox, None):

@@ -6,8 +6,10 @@ import math
 import threading
 import time
 from collections.abc import Callable, Collection, Container
+from concurrent.futures import Future
 from dataclasses import dataclass
 
+from .._relay.outbox import promise
 from .._reporting import ErrorReporter
 from .._waiting import running_loop
 from ._inbox import MISSED, Entry, Event, Inbox
@@ -17,6 +19,10 @@ CONSUMER_MARK = "!consumer."
 
 ENTRY_COST = 1024
 """Bytes that an entry counts beside its message."""
+
+WRITTEN_BYTES_MAX = 1 << 20
+"""Size of a channel up to which a push counts as written at once, like the buffer of a socket. A
+consumer can then await a push that reaches its own channel."""
 
 
 @dataclass(frozen=True)
@@ -73,7 +79,7 @@ class Inboxes:
 
     def clear(self, inbox: Inbox) -> None:
         with self._lock:
-            inbox.entries.clear()
+            inbox.clear()
 
     def flush(self) -> None:
         with self._lock:
@@ -121,18 +127,19 @@ class Inboxes:
         """Returns False if the channel is full. The channel of an ended consumer takes anything."""
         with self._lock:
             inbox = self._reach(name)
-            return inbox is None or not self._put((inbox,), item, expires)
+            return inbox is None or not self._put((inbox,), self._entry(item, expires))
 
     def deliver(self, name: str, item: bytes | Event, expires: float | None = None) -> bool:
         """Like `put`, for a sender that gets no `ChannelFull`: reports the loss here."""
         with self._lock:
-            inbox = self._reach(name)
-            if inbox is None or not self._put((inbox,), item, expires, is_accepted=True):
-                return True
-            inbox.mark_gap(time.monotonic() + self.limits.expiry)
+            return self._deliver(name, self._entry(item, expires))
 
-        self._lose("channel_full", f"the channel {name} is full", 1)
-        return False
+    def push(self, inbox: Inbox, event: Event, size: int) -> bool | Future[bool]:
+        """Like `deliver`. Behind a backlog, the result waits until the event leaves."""
+        with self._lock:
+            taken: Future[bool] | None = promise() if inbox.size >= WRITTEN_BYTES_MAX else None
+            entry = Entry(time.monotonic() + self.limits.expiry, event, size, taken)
+            return self._deliver(inbox.name, entry) and (taken or True)
 
     def fan_out(self, topic: str, payload: bytes) -> None:
         if topic not in self._groups:
@@ -140,7 +147,7 @@ class Inboxes:
 
         with self._lock:
             members = self._groups.get(topic, ())
-            full = self._put(members, payload, None)
+            full = self._put(members, self._entry(payload))
             self.mark_gap(full)
 
         if full:
@@ -158,7 +165,7 @@ class Inboxes:
     def withdraw(self, inbox: Inbox, event: Event) -> None:
         with self._lock:
             if entry := next((entry for entry in inbox.entries if entry.item is event), None):
-                inbox.entries.remove(entry)
+                inbox.remove(entry)
 
     def take_unread(self, name: str) -> Entry | None:
         """Takes the first entry of a channel that nobody in this process reads."""
@@ -169,7 +176,7 @@ class Inboxes:
                 return None
 
             self._expire(inbox, now)
-            return inbox.entries.popleft() if inbox.entries else None
+            return inbox.pop() if inbox.entries else None
 
     def take_first(self, name: str, size: int) -> list[Entry]:
         """Takes entries until they have a size, whether the channel is read or not."""
@@ -178,14 +185,14 @@ class Inboxes:
             inbox = self._open(name)
             self._expire(inbox, time.monotonic())
             while inbox.entries and size > 0:
-                entries.append(inbox.entries.popleft())
+                entries.append(inbox.pop())
                 size -= len(entries[-1].item) + ENTRY_COST
         return entries
 
     def put_back(self, name: str, entry: Entry) -> None:
         with self._lock:
             inbox = self._open(name)
-            inbox.entries.appendleft(entry)
+            inbox.put_back(entry)
             self._wake(inbox)
 
     async def receive(self, name: str, waiting: Callable[[], None] | None = None) -> bytes | Event:
@@ -230,13 +237,22 @@ class Inboxes:
             return inbox
         return None if CONSUMER_MARK in name else self._open(name)
 
-    def _put(
-        self, inboxes: Collection[Inbox], item: bytes | Event, expires: float | None, is_accepted: bool = False
-    ) -> list[Inbox]:
+    def _entry(self, item: bytes | Event, expires: float | None = None) -> Entry:
+        size = len(item) if isinstance(item, bytes) else 0
+        return Entry(expires or time.monotonic() + self.limits.expiry, item, size)
+
+    def _deliver(self, name: str, entry: Entry) -> bool:
+        inbox = self._reach(name)
+        if inbox is None or not self._put((inbox,), entry, is_accepted=True):
+            return True
+
+        inbox.mark_gap(time.monotonic() + self.limits.expiry)
+        self._lose("channel_full", f"the channel {name} is full", 1)
+        return False
+
+    def _put(self, inboxes: Collection[Inbox], entry: Entry, is_accepted: bool = False) -> list[Inbox]:
         """Returns the full channels."""
         now = time.monotonic()
-        entry = Entry(expires or now + self.limits.expiry, item)
-
         full = []
         for inbox in inboxes:
             is_queued = inbox.put(entry, now, is_accepted)
@@ -255,7 +271,7 @@ class Inboxes:
         return count
 
     def _empty(self, inbox: Inbox) -> None:
-        inbox.entries.clear()
+        inbox.clear()
         for topic in list(inbox.topics):
             self.leave(inbox, topic)
 

@@ -15,6 +15,7 @@ import msgpack
 from channels.consumer import AsyncConsumer, get_handler_name
 from channels.exceptions import ChannelFull
 
+from .._daphne import flow_control
 from .._errors import SwitchboardError
 from .._pools import Authorities
 from .._relay import AdapterStatus, LoopThread, RelaySettings, status_of, topic_of
@@ -122,6 +123,7 @@ class SwitchboardChannelLayer(BaseLayer):
             if task := asyncio.current_task():
                 task.add_done_callback(lambda _: exchange.remove(own))
 
+        inbox.flow = flow_control()
         handled = {kind for kind in EVENTS if hasattr(consumer, get_handler_name({"type": kind}))}
         for event in exchange.inboxes.restrict(inbox, handled):
             if event["type"] == CALL:
@@ -150,9 +152,12 @@ class SwitchboardChannelLayer(BaseLayer):
     async def receive(self, channel: str) -> dict[str, Any]:
         """Waits for the next message of a channel. A cancelled call loses none."""
         exchange = self._thread.get()
-        if exchange.inboxes.find(channel) is None:
+        inbox = exchange.inboxes.find(channel)
+        if inbox is None:
             self.require_valid_channel_name(channel)
             assert "!" not in channel or owner_of(channel) == exchange.name, "Wrong client prefix"
+        elif inbox.flow:
+            await inbox.flow.wait_for_room()
 
         if "!" not in channel and channel not in exchange.work.held:
             self._jobs.guard()

@@ -5,7 +5,7 @@ import contextlib
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 
-from .._clients import Message
+from .._clients import Message, size_of
 from .._errors import HandlerError
 from .._open_calls import IncomingCall
 from .._relay import Relay
@@ -36,7 +36,8 @@ class Member:
             "data": message.get("data"),
             "topic": message.get("topic"),
         }
-        return self._inboxes.deliver(self._inbox.name, event)
+        written = self._inboxes.push(self._inbox, event, size_of(message))
+        return written if isinstance(written, bool) else await asyncio.wrap_future(written)
 
     async def published(self, message: Message) -> bool:
         return not self._relay.drops_published(message)
