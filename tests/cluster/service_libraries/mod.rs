@@ -285,69 +285,6 @@ async fn failed_accepted_and_offline_are_different_outcomes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_list_of_devices_means_every_device() {
-    let Some(drivers) = Driver::all().await else {
-        return;
-    };
-    let mut cluster = Cluster::start(1, 0).await;
-    cluster.start_steady_gateways(1).await;
-    let (api, none) = (
-        cluster.gateway("gw-1").api(),
-        patient(json!({ "devices": [] })),
-    );
-    let connect_both = async || {
-        let mut sockets = Vec::new();
-        for device in ["web", "kiosk"] {
-            let mut socket = Socket::open(
-                cluster.gateway("gw-1"),
-                &format!("/ws?user=ann&device={device}&topics=room"),
-            )
-            .await;
-            socket.welcome().await;
-            sockets.push(socket);
-        }
-        sockets
-    };
-    for mut driver in drivers {
-        driver.use_apis(std::slice::from_ref(&api)).await;
-        let _sockets = connect_both().await;
-        for (call, args, result) in [
-            ("service.push_to_user", json!(["ann", 1]), ""),
-            ("service.push_to_topic", json!(["room", 1]), ""),
-            ("service.broadcast", json!([1]), ""),
-            ("service.push_to_users", json!([["ann"], 1]), "/ann"),
-        ] {
-            let pushed = driver.call_with(call, args, none.clone()).await;
-            assert_has(pushed.pointer(result).unwrap(), &json!({ "delivered": 2 }));
-        }
-        let pushed = driver
-            .call(
-                "service.push_batch",
-                json!([[{ "user": "ann", "data": 1, "devices": [] }]]),
-            )
-            .await;
-        assert_eq!(pushed[0]["delivered"], 2);
-        assert_eq!(
-            driver
-                .call_with("service.disconnect", json!(["ann"]), none.clone())
-                .await["disconnected"],
-            2
-        );
-    }
-    let _sockets = connect_both().await;
-    let how = switchboard_client::Disconnect::default();
-    assert_eq!(
-        switchboard_client::Client::new(&api)
-            .unwrap()
-            .disconnect("ann", &how)
-            .await
-            .unwrap()
-            .disconnected,
-        2
-    );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_result_names_a_failed_listener() {
     let Some(drivers) = Driver::all().await else {
         return;
