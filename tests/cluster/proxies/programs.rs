@@ -147,8 +147,8 @@ impl Proxy {
     /// Reloads the configuration as `systemctl reload` does, and waits until it applies.
     pub async fn reload(&self) {
         let loads = || self.logs().matches(self.program.load_message()).count();
-        let before = eventually("the proxy has started", async || {
-            Some(loads()).filter(|count| *count > 0)
+        let before = eventually("the proxy is ready for a reload", async || {
+            Some(loads()).filter(|count| *count > 0 && self.takes_signals())
         })
         .await;
 
@@ -170,6 +170,16 @@ impl Proxy {
         let pid = self.child.id();
         let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap();
         children.split_whitespace().count()
+    }
+
+    /// The master of HAProxy ignores its signal for a moment after it has reported a load.
+    fn takes_signals(&self) -> bool {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
+        let caught = u64::from_str_radix(mask.unwrap().trim(), 16).unwrap();
+
+        let has_handler = caught >> (Signal::USR2.as_raw() - 1) & 1 == 1;
+        has_handler || !matches!(self.program, Program::Haproxy)
     }
 
     fn signal(&self, signal: Signal) {
