@@ -214,6 +214,8 @@ pub struct CarriedStream {
 struct State {
     unwritten: Vec<Frame>,
     unwritten_bytes: usize,
+    /// Size of the largest of these frames.
+    largest_unwritten_bytes: usize,
     /// Whether the writer has been woken for such frames.
     is_announced: bool,
     /// Whether such frames wait for the next tick.
@@ -275,7 +277,9 @@ impl State {
 
     fn queue(&mut self, frame: Frame) {
         let (Frame::Text(bytes) | Frame::Binary(bytes)) = &frame;
-        self.unwritten_bytes += bytes.capacity() + size_of::<Frame>();
+        let size = bytes.capacity() + size_of::<Frame>();
+        self.unwritten_bytes += size;
+        self.largest_unwritten_bytes = self.largest_unwritten_bytes.max(size);
         self.unwritten.push(frame);
     }
 
@@ -408,20 +412,20 @@ impl CarriedStream {
         self.state.lock().is_stalled()
     }
 
-    /// Whether the process has left more responses unread than a stream keeps.
+    /// Whether the process has left more responses unread than a stream keeps. The largest one does
+    /// not count, because the replies to one push can exceed any limit before the first write.
     pub fn is_overrun(&self) -> bool {
         let state = &mut *self.state.lock();
-        let responses = state
-            .unwritten_bytes
-            .saturating_sub(state.unacknowledged_bytes);
-        state.unwritten_bytes > UNWRITTEN_BYTES_MAX
-            || (responses > RESPONSES_FREE_BYTES && !state.update_share())
+        let backlog = state.unwritten_bytes - state.largest_unwritten_bytes;
+        let responses = backlog.saturating_sub(state.unacknowledged_bytes);
+        backlog > UNWRITTEN_BYTES_MAX || (responses > RESPONSES_FREE_BYTES && !state.update_share())
     }
 
     /// Takes the frames that wait for the socket.
     pub fn take_unwritten(&self) -> Vec<Frame> {
         let state = &mut *self.state.lock();
         state.unwritten_bytes = 0;
+        state.largest_unwritten_bytes = 0;
         state.has_deferred = false;
         state.is_announced = false;
         state.update_share();
