@@ -77,6 +77,13 @@ class Backlog {
     return new Promise((resolve) => waiters.push(resolve));
   }
 
+  /** Drops the queued packets, and closes the connection without a wait for its client. */
+  disconnect() {
+    // Older releases would wait for these packets, even if they are told to discard them.
+    /** @type {any} */ (this.#connection).writeBuffer = [];
+    this.#connection.close(true);
+  }
+
   /** @param {number} bytes */
   #add(bytes) {
     this.#queuedBytes += bytes + PACKET_COST;
@@ -84,7 +91,7 @@ class Backlog {
 
     this.#cancelStall ??= setLoopTimeout(STALL_MS, () => {
       this.#log.refusal('slow', new Error('a client is disconnected, because it reads too slowly'));
-      this.#connection.close(true);
+      this.disconnect();
     });
   }
 

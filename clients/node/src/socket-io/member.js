@@ -20,7 +20,7 @@ const CONNECTIONS_MAX = 2 ** 32 - 1;
 const SLOW = 4130;
 
 /** Close codes after which the client should connect again. */
-const TEMPORARY = [1001, 1012, 1013, 4105, SLOW];
+const TEMPORARY = [1001, 1012, 1013, 4105];
 
 export class Member {
   #hub;
@@ -235,7 +235,8 @@ export class Member {
     this.end();
     this.#socket.emit('switchboard:close', { code, reason });
     // The client connects again by itself only after a lost transport.
-    if (TEMPORARY.includes(code)) this.#socket.conn.close(code === SLOW);
+    if (code === SLOW) this.#backlog.disconnect();
+    else if (TEMPORARY.includes(code)) this.#socket.conn.close();
     else this.#socket.disconnect();
   }
 
