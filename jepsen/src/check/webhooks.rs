@@ -15,6 +15,8 @@ use crate::verdict::{Anomaly, CheckResult};
 #[derive(Clone, Copy)]
 struct Word {
     is_online: bool,
+    /// Whether there was an earlier event.
+    is_later: bool,
     /// Index in the history.
     event: usize,
 }
@@ -35,6 +37,7 @@ fn words(history: &History) -> (BTreeMap<&str, Word>, Vec<Anomaly>) {
 
         let word = Word {
             is_online: event["type"] == "user.online",
+            is_later: last.contains_key(posted.key()),
             event: posted.invoked.index,
         };
         let before = last.insert(posted.key(), word);
@@ -91,10 +94,16 @@ pub fn check(history: &History) -> CheckResult {
     anomalies.extend(wrong.into_iter().flatten());
 
     let departed = last.values().filter(|word| !word.is_online).count();
-    let summary = format!("The receiver has heard of {} users.", last.len());
+    let returned = last.values().filter(|word| word.is_online && word.is_later);
+    let returned = returned.count();
+    let summary = format!(
+        "The receiver has heard of {} users, and of {returned} returns.",
+        last.len()
+    );
     CheckResult::new("webhooks", &["I20"], summary, anomalies)
         .at_least("users", 200, last.len())
         .at_least("departures", 30, departed)
+        .at_least("returns", 30, returned)
         .at_end("last reads", 1, reads)
 }
 

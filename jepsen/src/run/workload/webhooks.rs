@@ -17,6 +17,7 @@ use crate::check;
 use crate::history::{Client, Outcome};
 use crate::limits::Tolerance;
 use crate::run::client::{BatchMode, Failure, Service, Session, pause};
+use crate::run::cluster::Plan;
 use crate::run::context::Context;
 
 /// The last word of a webhook on each user is true in the end.
@@ -24,7 +25,7 @@ pub(super) const WEBHOOKS: Workload = Workload {
     name: "webhooks",
     about: "users leave and return around the end of their grace, while a webhook posts their changes",
     proves: &["I20"],
-    plan: |plan| plan.tolerance = Tolerance::Nothing,
+    plan,
     course: Course::UnderFaults {
         act: |context| Box::pin(act(context)),
         // The last look needs the receiver of `act`.
@@ -45,6 +46,18 @@ const LEASE: Duration = Duration::from_secs(60);
 const SETTLED_WITHIN: Duration = Duration::from_secs(45);
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(4);
+
+fn plan(plan: &mut Plan) {
+    // A receiver that is told `compacted` has no last word.
+    plan.tolerance = Tolerance::Nothing;
+    plan.node_flags
+        .extend(["--retain-events", "1000000"].map(String::from));
+
+    // With a wide range, a leader that is cut off often goes on beside its successor.
+    plan.node_flags
+        .push(String::from("--election=200ms-1200ms"));
+    plan.lease = plan.lease.max(Duration::from_secs(6));
+}
 
 async fn act(context: Context) {
     let service = Service::new(&context);
@@ -125,22 +138,27 @@ async fn register(context: &Context, service: &Service, url: &str, rng: &mut Rng
 /// Lets a user come and leave. Three of four return for good, most of them within the grace. The
 /// last look shows which changes have happened.
 async fn visit(session: Arc<Session>, user: String, mut rng: Rng) {
-    let serial = session.serials(2);
-    let mut steps = vec![
-        (
-            0.0,
-            json!({ "op": "register", "serial": serial, "user": user }),
-        ),
-        (0.2, json!({ "op": "unregister", "serial": serial })),
-    ];
-    if rng.u8(..4) > 0 {
-        let back = json!({ "op": "register", "serial": serial + 1, "user": user });
-        steps.push((0.7 + 0.4 * rng.f64(), back));
-    }
+    let serial = connect(&session, &user, &mut rng).await;
+    sleep(GRACE / 5).await;
+    let leave = json!([{ "op": "unregister", "serial": serial }]);
+    let _ = session.batch(&mut rng, BatchMode::Once, leave).await;
 
-    for (graces, op) in steps {
-        sleep(GRACE.mul_f64(graces)).await;
-        let _ = session.batch(&mut rng, BatchMode::Once, json!([op])).await;
+    if rng.u8(..4) > 0 {
+        sleep(GRACE.mul_f64(0.7 + 0.4 * rng.f64())).await;
+        connect(&session, &user, &mut rng).await;
+    }
+}
+
+/// Registers a connection, and returns its serial. One that a higher serial has overtaken is
+/// refused, and then takes another.
+async fn connect(session: &Session, user: &str, rng: &mut Rng) -> u64 {
+    loop {
+        let serial = session.serials(1);
+        let register = json!([{ "op": "register", "serial": serial, "user": user }]);
+        let answer = session.batch(rng, BatchMode::Once, register).await;
+        if !answer.is_ok_and(|reply| reply.body["results"][0]["ok"] == false) {
+            return serial;
+        }
     }
 }
 
