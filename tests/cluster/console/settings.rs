@@ -5,6 +5,7 @@ use serde_json::json;
 use super::custom::{self, ClosedPort, LONG_LEASE};
 use super::{Browser, DESKTOP};
 use crate::harness::{Cluster, eventually};
+use crate::retention::story::request;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn apps_and_webhooks_are_created_and_removed() {
@@ -31,8 +32,12 @@ async fn apps_and_webhooks_are_created_and_removed() {
     let mut bob = cluster.connect("gw-1", "bob&app=shop").await;
     browser.press("Change shop").await;
     browser.fill("Connections at most", "5000").await;
+    let elsewhere = json!({ "subscription_count": true });
+    request(&cluster.http, &api, "PATCH /v1/apps/shop", elsewhere).await;
     browser.press("Save").await;
     browser.sees(&["1 of 5,000"]).await;
+    let app = cluster.http.get(&api, "/v1/apps/shop").await.body;
+    assert_eq!(app["subscription_count"], true);
     browser.press("New secret for shop").await;
     browser.press("Replace the secret").await;
     eventually("a new secret", async || {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, eventually, reserve_port};
 use crate::released::rolling::replace;
 
 async fn rule(cluster: &Cluster, name: &str) -> Value {
@@ -118,4 +118,29 @@ async fn a_start_with_an_older_apps_file_disables_an_app_and_keeps_all_that_it_h
 
     restart_with(&mut cluster, entry("blog"), false).await;
     cluster.succeed("apps remove shop").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_receiver_of_an_app_leaves_the_others_as_they_are() {
+    let cluster = Cluster::start(1, 0).await;
+    let port = reserve_port();
+    let url = format!("http://{}", port.address());
+    let first = json!({
+        "url": format!("{url}/a"), "events": ["member_added"], "headers": { "X-Token": "hush" },
+    });
+    let app = json!({ "id": "shop", "webhooks": [first] });
+    let before = cluster.granted("POST /v1/apps", app).await["webhooks"][0].take();
+    let update = async |flags: &str| {
+        cluster.succeed(&format!("apps update shop {flags}")).await;
+        cluster.granted("GET /v1/apps/shop", Value::Null).await["webhooks"].take()
+    };
+
+    for _ in 0..2 {
+        let now = update(&format!("--webhook {url}/a --webhook {url}/b")).await;
+        assert_eq!([&now[0], &now[2]], [&before, &Value::Null]);
+        assert_eq!(now[1]["url"], format!("{url}/b"));
+    }
+
+    let now = update(&format!("--no-webhooks --webhook {url}/c")).await;
+    assert_eq!(now.as_array().unwrap().len(), 1);
 }

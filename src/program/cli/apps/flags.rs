@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use switchboard_directory::AppEvent;
+use switchboard_directory::{AppEvent, AppWebhook};
+use switchboard_runtime::net::http::location_of;
 use switchboard_runtime::secret_file::read_secret;
 use switchboard_wire::http::{AppBody, AppWebhookBody};
 
@@ -75,20 +76,20 @@ pub(super) struct AppFlags {
     /// Time for which a member stays after its gateway was lost or drained
     #[arg(long, value_name = "TIME", value_parser = times::duration)]
     presence_grace: Option<Duration>,
-    /// Receiver of webhooks. Repeatable. These receivers replace all others
+    /// Receiver of webhooks. Repeatable. The other receivers stay
     #[arg(long, value_name = "URL")]
     webhook: Vec<String>,
-    /// Events for these receivers, such as member_added. By default, all events
+    /// Events for these receivers, such as member_added. For a new one by default, all events
     #[arg(long, value_name = "EVENT,…", value_delimiter = ',', value_parser = event, requires = "webhook")]
     webhook_events: Vec<AppEvent>,
-    /// Prefix of the channels for these receivers. By default, all channels
+    /// Prefix of the channels for these receivers. For a new one by default, all channels
     #[arg(long, value_name = "PREFIX", requires = "webhook")]
     webhook_channel_prefix: Option<String>,
     /// Send these receivers several events in one request
     #[arg(long, requires = "webhook")]
     webhook_batch: bool,
-    /// Remove all receivers of webhooks
-    #[arg(long, conflicts_with = "webhook")]
+    /// Remove all former receivers of webhooks
+    #[arg(long)]
     no_webhooks: bool,
 }
 
@@ -98,14 +99,54 @@ fn event(text: &str) -> Result<AppEvent, String> {
 }
 
 impl AppFlags {
-    /// Request with the given flags.
-    pub(super) fn body(&self) -> AppBody {
-        let webhook = |url: &String| AppWebhookBody {
-            url: url.clone(),
-            events: self.webhook_events.clone(),
-            channel_prefix: self.webhook_channel_prefix.clone().unwrap_or_default(),
-            batch: self.webhook_batch,
+    /// Whether the request builds on the receivers that the app has.
+    pub(super) fn keeps_webhooks(&self) -> bool {
+        !self.webhook.is_empty() && !self.no_webhooks
+    }
+
+    /// The `former` receivers, with the additions and changes of the flags.
+    fn webhooks(&self, former: &[AppWebhook]) -> Vec<AppWebhookBody> {
+        let unchanged = |webhook: &AppWebhook| AppWebhookBody {
+            url: webhook.url.to_string(),
+            events: webhook.events.clone(),
+            channel_prefix: webhook.channel_prefix.to_string(),
+            batch: webhook.batch,
         };
+        let mut all: Vec<AppWebhookBody> = former.iter().map(unchanged).collect();
+
+        for url in &self.webhook {
+            let is_meant = |webhook: &AppWebhookBody| location_of(&webhook.url) == location_of(url);
+            if !all.iter().any(is_meant) {
+                all.push(AppWebhookBody {
+                    url: url.clone(),
+                    events: Vec::new(),
+                    channel_prefix: String::new(),
+                    batch: false,
+                });
+            }
+            for webhook in all.iter_mut().filter(|webhook| is_meant(webhook)) {
+                self.change(webhook, url);
+            }
+        }
+        all
+    }
+
+    fn change(&self, webhook: &mut AppWebhookBody, url: &str) {
+        // A masked URL keeps the password and the headers that it hides.
+        if webhook.url.replacen("://***@", "://", 1) != url {
+            url.clone_into(&mut webhook.url);
+        }
+        if !self.webhook_events.is_empty() {
+            webhook.events.clone_from(&self.webhook_events);
+        }
+        if let Some(prefix) = &self.webhook_channel_prefix {
+            webhook.channel_prefix.clone_from(prefix);
+        }
+        webhook.batch |= self.webhook_batch;
+    }
+
+    /// Request with the given flags, for an app that keeps these `former` receivers.
+    pub(super) fn body(&self, former: &[AppWebhook]) -> AppBody {
         let names_webhooks = self.no_webhooks || !self.webhook.is_empty();
 
         AppBody {
@@ -126,7 +167,7 @@ impl AppFlags {
             presence_grace_ms: self
                 .presence_grace
                 .map(|time| u32::try_from(time.as_millis()).unwrap_or(u32::MAX)),
-            webhooks: names_webhooks.then(|| self.webhook.iter().map(webhook).collect()),
+            webhooks: names_webhooks.then(|| self.webhooks(former)),
         }
     }
 }

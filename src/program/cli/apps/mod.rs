@@ -104,11 +104,11 @@ pub(super) async fn run(args: &AppsArgs) -> Result<(), CommandError> {
             let body = AppBody {
                 id: id.clone().map(AppId::Text),
                 secret: secret.read()?,
-                ..flags.body()
+                ..flags.body(&[])
             };
             change("apps create", Method::POST, "/v1/apps", &body, api).await
         }
-        Some(AppsVerb::Update { id, flags, api }) => update(id, &flags.body(), api).await,
+        Some(AppsVerb::Update { id, flags, api }) => update(id, flags, api).await,
         Some(AppsVerb::Rotate {
             id,
             grace,
@@ -228,7 +228,17 @@ async fn change(
     Ok(())
 }
 
-async fn update(id: &str, body: &AppBody, api: &ApiOptions) -> Result<(), CommandError> {
+async fn update(id: &str, flags: &AppFlags, api: &ApiOptions) -> Result<(), CommandError> {
+    let mut former = Vec::new();
+    if flags.keeps_webhooks() {
+        let answer = ApiClient::new(api)?.get(&path(id)).await?;
+        if !answer.status.is_success() {
+            api.output.body(&answer.body)?;
+        }
+        former = answer.parse::<AppDetails>("apps update")?.webhooks;
+    }
+
+    let body = &flags.body(&former);
     let usage = if body.enabled == Some(false) {
         Some(Usage::read_anywhere(&ApiClient::new(api)?).await)
     } else {

@@ -175,7 +175,10 @@ function update(app) {
     verb: 'Save',
     fields: settingFields(app),
     run: async (form) => {
-      await change('PATCH', path`v1/apps/${app.id}`, settingsOf(form));
+      // The other settings may have changed elsewhere, and stay.
+      const before = new Map(Object.entries(app));
+      const changes = Object.entries(settingsOf(form)).filter(([id, value]) => value !== before.get(id));
+      await change('PATCH', path`v1/apps/${app.id}`, Object.fromEntries(changes));
       return `The app ${app.id} is changed.`;
     },
   });
