@@ -47,7 +47,7 @@ class Health(ClusterTest):
         self.assertEqual(events, ["lost", "regained"] * (len(events) // 2))
 
     async def test_an_outbox_counts_a_large_message_once(self) -> None:
-        relay = Relay(RelaySettings(unique("$test"), APIS, lease=60), lambda _: None)
+        relay = Relay(RelaySettings(unique("$test"), APIS, lease=60), lambda *_: None)
         self.addAsyncCleanup(relay.close)
         for size in 1, 200_000, 65 << 20:
             relay.send(bytes(size), [unique("room")])

@@ -6,6 +6,7 @@ from typing import Any
 from unittest import mock
 
 from switchboard_service import Registration, SwitchboardError, _memberships, _queries
+from switchboard_service._cutoffs import EARLIEST
 from switchboard_service._known_rules import KnownRules
 from switchboard_service._session import CHANGES_MAX, Session
 from switchboard_service._status import ClusterHandlers
@@ -61,14 +62,14 @@ class MembershipTests(unittest.IsolatedAsyncioTestCase):
     def socket(self, user: str, *topics: str) -> Registration:
         registration = self.session.register(CLIENT, {"user": user, "policy": "multi"})
         for topic in topics:
-            self.session.enter(registration, topic)
+            self.session.enter(registration, topic, EARLIEST)
         return registration
 
     async def test_a_user_is_a_member_from_the_first_granted_socket_to_the_last(self) -> None:
         first = self.socket("alice", "room:1", "news")
         second = self.socket("alice", "room:1")
         self.socket("waiting", "room:1")
-        self.session.enter(self.session.add_guest(CLIENT, is_hidden=False), "room:1")
+        self.session.enter(self.session.add_guest(CLIENT, is_hidden=False), "room:1", EARLIEST)
         self.assertEqual(self.sync(), [])
         self.assertEqual(self.settle(), ["join_member room:1 alice"])
 
@@ -79,7 +80,7 @@ class MembershipTests(unittest.IsolatedAsyncioTestCase):
 
     async def test_a_join_waits_for_a_new_rule_and_for_its_membership(self) -> None:
         self.rules = {"version": 6, "topics": ["news"]}
-        join = asyncio.create_task(self.session.join(self.socket("alice"), "news"))
+        join = asyncio.create_task(self.session.join(self.socket("alice"), "news", EARLIEST))
         for operations in [], [], ["join_member news alice"]:
             await asyncio.sleep(0)
             self.assertFalse(join.done())
@@ -107,7 +108,7 @@ class MembershipTests(unittest.IsolatedAsyncioTestCase):
 
         query = {"query": "subscribe", "connections": [alice.connection], "topics": ["room:2"], "timeout_ms": 60_000}
         by_service = asyncio.create_task(_queries.answer(self.session, query))
-        joins = [asyncio.create_task(self.session.join(alice, "room:1")) for _ in range(2)]
+        joins = [asyncio.create_task(self.session.join(alice, "room:1", EARLIEST)) for _ in range(2)]
         await asyncio.sleep(0)
         with self.assertLogs("switchboard_service"):
             self.assertEqual(self.settle(), ["join_member room:2 alice", "join_member room:1 alice"])

@@ -30,7 +30,7 @@ class Peer:
         self.messages: list[bytes] = []
         self.errors: list[SwitchboardError] = []
         self.settings = RelaySettings(base, apis, lease=60, deadline=PATIENCE, on_error=self.errors.append)
-        self.relay = Relay(self.settings, self.messages.append)
+        self.relay = Relay(self.settings, lambda message, _: self.messages.append(message))
 
     @property
     def lost(self) -> int:
@@ -132,7 +132,7 @@ class RelayTest(ClusterTest):
         receiver = await self.peer()
         room = unique("room")
         member = Recorder()
-        receiver.relay.enter(receiver.relay.guest(member), room)
+        receiver.relay.enter(receiver.relay.guest(member), room, time.monotonic())
         await held(receiver.relay, room)
         known = member.misses
 
@@ -153,7 +153,7 @@ class RelayTest(ClusterTest):
         user = Recorder()
         registration = relay.register(identity_of(user.user) or Identity({}), user)
         for one in relay.guest(guest), relay.guest(hidden, hidden=True), registration:
-            relay.enter(one, room)
+            relay.enter(one, room, time.monotonic())
         await held(relay, room)
         await asyncio.wait_for(relay.registry.registered(registration), PATIENCE)
         await self.service.push_to_topic(room, 1, **PATIENT)

@@ -31,7 +31,7 @@ class SilentReceiver(ClusterTest):
         self.addAsyncCleanup(self.sender.close)
         self.addCleanup(self.answers.set)
 
-    async def answer_later(self, message: bytes) -> None:
+    async def answer_later(self, message: bytes, _: float | None) -> None:
         self.unanswered.append(message)
         await self.answers.wait()
 

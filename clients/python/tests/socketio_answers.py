@@ -30,7 +30,7 @@ class StandIn:
         await eventually(lambda: self.messages)
         return self.messages.pop(0)
 
-    def _receive(self, data: bytes) -> None:
+    def _receive(self, data: bytes, _: float | None) -> None:
         message = json.loads(data[1:])
         if message.get("subject") == "targeted":
             self.answer(message, ["t:*"])

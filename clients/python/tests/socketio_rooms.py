@@ -70,9 +70,9 @@ class AsyncRoomsTest(ManagerTest):
         arrived = list[bytes]()
         receive = relay._on_message
 
-        def record(message: bytes) -> None:
+        def record(message: bytes, cutoff: float | None) -> None:
             arrived.append(message)
-            receive(message)
+            receive(message, cutoff)
 
         relay._on_message = record
         await sender.emit("secret", to=room)

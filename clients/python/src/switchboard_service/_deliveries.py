@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any
 
 from ._clients import Message
+from ._cutoffs import if_past
 from ._encoding import Json
 from ._reading import UNREADABLE
 from ._registrations import Registration
@@ -65,7 +66,7 @@ class Deliveries:
 
         meant = [
             (one, topic)
-            for one, topic in self._audience(push).items()
+            for one, topic in self._audience(push, if_past(push.get("cutoff"))).items()
             if not (one._is_guest if push.get("all") else one._is_hidden)
             and (not devices or one._fields.get("device", "") in devices)
             and served_elsewhere.isdisjoint(one._topics)
@@ -74,15 +75,22 @@ class Deliveries:
         targets = [target for target in meant if target[0] not in excepted]
         return self._writes.start(push, targets, partial(_counted, len(meant) - len(targets)))
 
-    def _audience(self, body: Json) -> dict[Registration, str | None]:
-        """Sockets that a broadcast or a notice means, each with the first of its topics."""
+    def _audience(self, body: Json, cutoff: float | None = None) -> dict[Registration, str | None]:
+        """Sockets that a broadcast or a notice means, each with the first of its topics. A
+        registration or subscription after the cutoff does not count."""
         if body.get("all"):
-            return dict.fromkeys(list(self._session.sockets.values()))
+            sockets = list(self._session.sockets.values())
+            if cutoff is not None:
+                sockets = [one for one in sockets if one._arrived <= cutoff]
+            return dict.fromkeys(sockets)
 
         audience: dict[Registration, str | None] = {}
         topics = [body["topic"]] if "topic" in body else body.get("topics", [])
         for topic in topics:
-            for registration in self._session.topics.members(topic):
+            members = self._session.topics.members(topic)
+            if cutoff is not None:
+                members = [one for one in members if one._topics[topic] <= cutoff]
+            for registration in members:
                 audience.setdefault(registration, topic)
         return audience
 

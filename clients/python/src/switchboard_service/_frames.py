@@ -1,13 +1,15 @@
 """Frames of a session stream as WebSocket messages."""
 
 import base64
+import time
 from typing import NamedTuple
 
+from ._cutoffs import clock_ms
 from ._encoding import Json, encode
 from ._reading import read_json
 from ._traces import read_trace
 
-ENVELOPE_BYTES = 64
+ENVELOPE_BYTES = 128
 """Upper bound of the size of a frame without its body and payload."""
 
 
@@ -20,8 +22,13 @@ class Limits(NamedTuple):
     push_bytes_max: int
 
 
-def request(kind: str, number: int, body: bytes, payload: bytes | None) -> bytes:
-    head = b'{"type":"%s","id":%d,"body":%s}' % (kind.encode(), number, body)
+def request(kind: str, number: int, body: bytes, payload: bytes | None, began: float | None) -> bytes:
+    """Each request has the clock, because the pushes of a new stream precede its first `sync`."""
+    times = b'"clock":%d' % clock_ms(time.monotonic())
+    if began is not None:
+        times += b',"began":%d' % clock_ms(began)
+
+    head = b'{"type":"%s","id":%d,%s,"body":%s}' % (kind.encode(), number, times, body)
     return head if payload is None else len(head).to_bytes(4) + head + payload
 
 

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import heapq
 import itertools
+import time
 from collections import Counter
 
 from ._encoding import Json, encode, present
@@ -76,13 +77,14 @@ def _largest_topics(session: Session, query: Json) -> Json:
 
 async def _subscribe(session: Session, sockets: list[Registration | None], query: Json) -> list[str]:
     """Subscribes sockets to all of the topics, or to none."""
+    since = time.monotonic()
     topics = list(dict.fromkeys(query["topics"]))
     added = {one: [topic for topic in topics if topic not in one._topics] for one in sockets if one}
 
     waits = contextlib.ExitStack()
     for one, topic in itertools.product(added, topics):
         waits.enter_context(session.memberships.refusable(one, topic))
-    rooms = {topic: session.enter(one, topic) for one in added for topic in topics}
+    rooms = {topic: session.enter(one, topic, since) for one in added for topic in topics}
 
     def is_listed(one: Registration) -> bool:
         return all(session.memberships.is_settled(one, topic) for topic in topics)
@@ -94,7 +96,7 @@ async def _subscribe(session: Session, sockets: list[Registration | None], query
     def result(one: Registration | None) -> str:
         if one is None or not session.is_open(one):
             return "gone"
-        has_topics = session.topics.confirmed.issuperset(topics) and one._topics.issuperset(topics)
+        has_topics = session.topics.confirmed.issuperset(topics) and all(topic in one._topics for topic in topics)
         return "done" if has_topics and is_listed(one) else "refused"
 
     try:

@@ -50,7 +50,8 @@ class Registration:
     """Whether it is a guest that stands for no socket: it gets no pushes, and is not counted."""
     _served: bool = False
     """Whether the application may have confirmed the connection to its client."""
-    _topics: set[str] = field(default_factory=set, repr=False)
+    _topics: dict[str, float] = field(default_factory=dict, repr=False)
+    """Topics, each with the time of the request for the subscription."""
     _rooms: Collection[str] = field(default=(), repr=False)
     """Rooms of an adapter that member rules count although they are no topics, by topic name."""
     _internal_topics: Collection[str | None] = field(default=(), repr=False)

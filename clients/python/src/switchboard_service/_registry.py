@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Literal, Unpack
@@ -188,6 +189,7 @@ class Registry:
         member rule it also waits for the membership, which the cluster refuses beyond its limit.
 
         In an outage it returns like `may_serve`, and the client gets `missed` afterwards."""
+        since = time.monotonic()
         runtime = self._holder(registration)
         try:
             check_topic(topic, self._topic_bytes_max)
@@ -201,7 +203,7 @@ class Registry:
             effect = "its subscribers get only the pushes to exactly this name"
             log.warning("Switchboard: the topic %r is no pattern: %s", topic, effect)
 
-        if runtime is not None and await runtime.in_loop(runtime.session.join(registration, topic)):
+        if runtime is not None and await runtime.in_loop(runtime.session.join(registration, topic, since)):
             return True
 
         await self._await_close(registration)
@@ -331,7 +333,7 @@ class Registry:
             raise ValueError("a name is missing or empty")
 
         runtime = self._start()
-        return await runtime.in_loop(runtime.link.pushes.push(receiver, data, options))
+        return await runtime.in_loop(runtime.link.pushes.push(receiver, data, options, time.monotonic()))
 
 
 def _is_settled(session: Session, registration: Registration, holds: Callable[[Session, Registration], bool]) -> bool:

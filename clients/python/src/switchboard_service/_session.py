@@ -177,8 +177,8 @@ class Session:
             end_reason: EndReason = "superseded" if request["code"] == SUPERSEDED else "kicked"
             self.evict(registration, request["code"], request.get("reason") or "", end_reason)
 
-    def enter(self, registration: Registration, topic: str) -> Room:
-        room = self.topics.add(registration, topic)
+    def enter(self, registration: Registration, topic: str, since: float) -> Room:
+        room = self.topics.add(registration, topic, since)
         self.memberships.follow(registration, topic)
         if self.topics.unsent or self.memberships.unsent:
             self.sync_soon()
@@ -254,12 +254,12 @@ class Session:
         registration._served |= may_serve
         return may_serve
 
-    async def join(self, registration: Registration, topic: str) -> bool:
+    async def join(self, registration: Registration, topic: str, since: float) -> bool:
         if not self.is_open(registration):
             return False
 
         with self.memberships.refusable(registration, topic) as subscription:
-            room = self.enter(registration, topic)
+            room = self.enter(registration, topic, since)
             has_joined = await self.joined(registration, topic, room)
         if refusal := subscription.refusal:
             raise SwitchboardError(refusal.code, str(refusal), body=refusal.body)

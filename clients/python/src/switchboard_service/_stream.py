@@ -12,6 +12,7 @@ from websockets.frames import CloseCode
 
 from . import _frames
 from ._addresses import Attempt
+from ._cutoffs import RemoteClock
 from ._encoding import Json
 from ._errors import SwitchboardError, error_of
 from ._failover import Endpoint
@@ -32,7 +33,8 @@ Response = Json | SwitchboardError | None
 
 class Listener(NamedTuple):
     start: Callable[[Json], Coroutine[Any, Any, Json] | Json]
-    """Starts the work for a frame with a `seq`. Returns the body of its `result`, now or later."""
+    """Starts the work for a frame with a `seq`. Returns the body of its `result`, now or later. The
+    `cutoff` of a delivery is a time of `time.monotonic`, or `None`."""
     changed: Callable[["Stream"], None]
     """Called when a stream closes, is asked to move, or begins or ends a silence."""
     cutover: Callable[["Stream"], None]
@@ -56,6 +58,7 @@ class Stream:
         self._loop = asyncio.get_running_loop()
         self._socket = WebSocket(endpoint, "/v1/sessions:stream", self._read, self._closed)
         self._opened = self._loop.create_future()
+        self._clock = RemoteClock()
 
         self._numbers = itertools.count(1)
         self._requests: dict[int, Callable[[Response], None]] = {}
@@ -81,7 +84,14 @@ class Stream:
         if self.end:
             raise self.end
 
-    def request(self, kind: str, body: bytes, done: Callable[[Response], None], payload: bytes | None = None) -> None:
+    def request(
+        self,
+        kind: str,
+        body: bytes,
+        done: Callable[[Response], None],
+        payload: bytes | None = None,
+        began: float | None = None,
+    ) -> None:
         """Sends a request. `done` runs before any later frame is handled."""
         if self.end:
             self._loop.call_soon(done, None)
@@ -89,7 +99,7 @@ class Stream:
 
         number = next(self._numbers)
         self._requests[number] = done
-        self._socket.send(_frames.request(kind, number, body, payload), is_binary=payload is not None)
+        self._socket.send(_frames.request(kind, number, body, payload, began), is_binary=payload is not None)
 
     def flush(self) -> None:
         self._socket.flush()
@@ -116,8 +126,11 @@ class Stream:
             case "hello" if not self._opened.done():
                 self.limits = Limits(*(int(frame[name]) for name in Limits._fields))
                 self.carrier = frame.get("gateway")
+                self._read_clock(frame)
                 self._opened.set_result(None)
                 self._watch_silence()
+            case "heartbeat":
+                self._read_clock(frame)
             case "response":
                 response = _response(frame)
                 if done := self._requests.pop(frame["re"], None):
@@ -133,7 +146,14 @@ class Stream:
             case _ if "seq" in frame:
                 self._start(frame)
 
+    def _read_clock(self, frame: Json) -> None:
+        if (remote_ms := frame.get("clock")) is not None:
+            self._clock.observe(remote_ms, self._socket.heard)
+
     def _start(self, frame: Json) -> None:
+        if frame.get("type") == "deliver" and (cutoff_ms := frame["body"].get("cutoff")) is not None:
+            frame["body"]["cutoff"] = self._clock.local(cutoff_ms)
+
         seq = self._newest = frame["seq"]
         answer = self._listener.start(frame)
         if isinstance(answer, dict):

@@ -28,6 +28,9 @@ OPEN_BYTES = 8 << 20
 LATE = 504
 """Status of a push whose receivers are late. The cluster tells them if it never arrives."""
 
+BROADCAST_RECEIVERS = frozenset(("topic", "topics", "all", "session", "sessions_of"))
+"""Fields of the pushes that can find later clients, and so have a cutoff."""
+
 
 @dataclass(eq=False)
 class StreamPush:
@@ -40,6 +43,8 @@ class StreamPush:
     attempts: int = 0
     receiver: Json | None = None
     """Receiver that has to learn of a loss, unless the sender of the push sees to that."""
+    began: float | None = None
+    """Time at which the program has asked for a broadcast."""
 
     @staticmethod
     def of(fields: Json, data: object, encoder: Encoder | None) -> "StreamPush":
@@ -87,14 +92,14 @@ class StreamPushes:
         return self._queue.size
 
     async def push(
-        self, receiver: Json, data: object, options: RegistryPushOptions, *, reports_loss: bool = True
+        self, receiver: Json, data: object, options: RegistryPushOptions, began: float, *, reports_loss: bool = True
     ) -> PushResult:
         push = Push({"idempotency_key": options["idempotency_key"]} if "idempotency_key" in options else {})
         deadline = options.get("deadline")
         within = (PUSH_DEADLINE if deadline is None else deadline) + (options.get("timeout") or 0)
 
         fields = {**receiver, **option_fields(options), "idempotency_key": push.key}
-        entry = self.submit(fields, data, receiver if reports_loss else None)
+        entry = self.submit(fields, data, began, receiver if reports_loss else None)
         try:
             await in_time(entry.response, within)
             self.give_up(entry, f"within {within:g} s")
@@ -111,10 +116,11 @@ class StreamPushes:
             self._reporter.note(f"push {refusal.code}", f"a push is refused: {refusal}")
             raise
 
-    def submit(self, fields: Json, data: object, receiver: Json | None = None) -> StreamPush:
+    def submit(self, fields: Json, data: object, began: float, receiver: Json | None = None) -> StreamPush:
         """Queues a push without a deadline, which the caller keeps with `give_up`."""
         entry = StreamPush.of(fields, data, self._encoder)
         entry.receiver = receiver
+        entry.began = None if BROADCAST_RECEIVERS.isdisjoint(fields) else began
         self._admit(entry)
         return entry
 
@@ -142,7 +148,7 @@ class StreamPushes:
 
             self._sender = stream
             entry.attempts += 1
-            stream.request("push", entry.body, partial(self._settle, stream, entry), entry.payload)
+            stream.request("push", entry.body, partial(self._settle, stream, entry), entry.payload, entry.began)
 
         if not self._queue.waiting:
             self._overflow.recover("the queue of pushes is empty again")

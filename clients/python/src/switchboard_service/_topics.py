@@ -66,10 +66,11 @@ class Topics:
     def version(self, topic: str) -> int:
         return self.rooms[topic].version if topic in self.rooms else 0
 
-    def add(self, registration: Registration, topic: str) -> Room:
+    def add(self, registration: Registration, topic: str, since: float) -> Room:
+        """Subscribes a socket. A repetition keeps the first time."""
         room = self.rooms.get(topic) or self.rooms.setdefault(topic, Room())
         if topic not in registration._topics:
-            registration._topics.add(topic)
+            registration._topics[topic] = since
             room.members[registration.serial] = registration
             if not registration._is_hidden:
                 room.sockets += 1
@@ -78,7 +79,7 @@ class Topics:
 
     def remove(self, registration: Registration, topic: str) -> None:
         if topic in registration._topics:
-            registration._topics.remove(topic)
+            del registration._topics[topic]
             room = self.rooms[topic]
             del room.members[registration.serial]
             if not registration._is_hidden:

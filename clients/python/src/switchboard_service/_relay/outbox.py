@@ -33,6 +33,9 @@ OPEN_MAX = 8192
 OPEN_BYTES = 4 << 20
 """Size of the pushes in flight at which no further one is sent."""
 
+BATCH_SPAN = 0.1
+"""Longest time between the messages of one push, in seconds. All get the cutoff of the newest."""
+
 TOPICS_MAX = 256
 """Maximum number of topics of a push."""
 
@@ -85,11 +88,18 @@ class OutgoingBatch:
     topics: tuple[str, ...]
     options: Json
     queued: float
+    """Time of the first message."""
+    began: float
+    """Time of the newest message."""
     records: list[bytes] = field(default_factory=list)
     pending_receipts: list[_PendingReceipt] = field(default_factory=list)
     size: int = 0
     notice: tuple[str, ...] = ()
     """Topics of lost messages, if the push is their notice."""
+
+    def takes(self, topics: tuple[str, ...], options: Json, size: int, now: float) -> bool:
+        is_alike = self.topics == topics and self.options is options
+        return is_alike and self.size + size <= MESSAGE_BYTES_MAX and now - self.queued <= BATCH_SPAN
 
 
 # Fields of each kind of push. Some are equal, so the identity of the object tells the kind.
@@ -217,7 +227,8 @@ class Outbox:
         receivers = (self.settings.base,) if ALL_TOPICS in topics else topics
         record = notice_of({*receivers, *topics})
         size = len(record) + RECORD_COST
-        batch = OutgoingBatch(receivers, _NOTIFYING, time.monotonic(), [record], size=size, notice=topics)
+        now = time.monotonic()
+        batch = OutgoingBatch(receivers, _NOTIFYING, now, now, [record], size=size, notice=topics)
 
         with self._lock:
             self._queue.append(batch)
@@ -299,15 +310,17 @@ class Outbox:
     def _append(
         self, records: list[bytes], topics: tuple[str, ...], options: Json, pending: _PendingReceipt | None
     ) -> None:
+        now = time.monotonic()
         for record in records:
             size = len(record) + RECORD_COST
             last = self._queue.newest
-            if not last or last.topics != topics or last.options is not options or last.size + size > MESSAGE_BYTES_MAX:
-                last = OutgoingBatch(topics, options, time.monotonic())
+            if not (last and last.takes(topics, options, size, now)):
+                last = OutgoingBatch(topics, options, now, now)
                 self._queue.append(last)
 
             last.records.append(record)
             last.size += size
+            last.began = now
             self._queue.count_growth(size)
             if pending:
                 last.pending_receipts.append(pending)

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import partial
 
 from .._clients import Client, Message
+from .._cutoffs import EARLIEST
 from .._deliveries import Answer
 from .._encoding import Json
 from .._errors import SwitchboardError
@@ -61,12 +62,13 @@ class Relay(Outbox):
     def __init__(
         self,
         settings: RelaySettings,
-        on_message: Callable[[bytes], Awaitable[object] | None],
+        on_message: Callable[[bytes, float | None], Awaitable[object] | None],
         on_missed: Callable[[], object] | None = None,
         name: str | None = None,
     ) -> None:
-        """`on_message` gets the messages of other processes, in order. If it returns an awaitable,
-        the receipt of the sender waits for that. `on_missed` is for the topics of `hold`."""
+        """`on_message` gets the messages of other processes, in order, each with its cutoff as a
+        time of `time.monotonic`. If it returns an awaitable, the receipt of the sender waits for
+        that. `on_missed` is for the topics of `hold`."""
         super().__init__(settings)
         self.name = name or uuid.uuid4().hex
         self.registry = Registry(
@@ -156,8 +158,9 @@ class Relay(Outbox):
             return False
 
         options: RegistryPushOptions = {"event": self.settings.event, "timeout": PING}
+        began = time.monotonic()
         try:
-            result = await self._link.pushes.push({"session": session}, None, options, reports_loss=False)
+            result = await self._link.pushes.push({"session": session}, None, options, began, reports_loss=False)
         except SwitchboardError:
             return False
         return isinstance(result, Offline)
@@ -184,20 +187,26 @@ class Relay(Outbox):
 
     def replace(self, guest: Registration, registration: Registration) -> None:
         """Passes the topics of a guest on, without a change of the directory."""
-        for topic in list(guest._topics):
-            self.enter(registration, topic, as_member=False)
+        for topic, since in list(guest._topics.items()):
+            self.enter(registration, topic, since, as_member=False)
         self.unregister(guest)
 
     def serves(self, registration: Registration) -> bool:
         return self._session.serves(registration)
 
-    def enter(self, registration: Registration, topic: str, as_member: bool = True) -> asyncio.Task[bool] | None:
-        """Joins a topic at once. Returns the wait for its confirmation, if that is needed. With
-        `as_member`, the wait includes a membership that a rule asks for."""
+    def enter(
+        self, registration: Registration, topic: str, since: float, as_member: bool = True
+    ) -> asyncio.Task[bool] | None:
+        """Joins a topic at once, for a subscription that began at `since`. Returns the wait for its
+        confirmation, if that is needed. With `as_member`, the wait includes a membership that a
+        rule asks for."""
         if not self._session.is_open(registration):
             return None
 
-        room = self._session.enter(registration, topic)
+        room = self._session.enter(registration, topic, since)
+        # A leave and a new join in another thread can arrive here as a repeated join.
+        registration._topics[topic] = since
+
         if self._session.is_confirmed(registration, topic, as_member):
             return None
         return self._session.background.start(self._joined(registration, topic, room, as_member))
@@ -230,7 +239,7 @@ class Relay(Outbox):
 
     def hold(self, topic: str) -> asyncio.Task[bool] | None:
         """Joins a topic for the process itself, like `enter`."""
-        return self.enter(self._process, topic)
+        return self.enter(self._process, topic, EARLIEST)
 
     def release(self, topic: str) -> None:
         self.leave(self._process, topic)
@@ -249,7 +258,7 @@ class Relay(Outbox):
         for batch in self._take():
             fields = self._fields(batch)
             fields["idempotency_key"] = next(self._keys)
-            entry = self._link.pushes.submit(fields, b"".join(batch.records))
+            entry = self._link.pushes.submit(fields, b"".join(batch.records), batch.began)
             self._in_flight[entry] = deadline
             entry.response.add_done_callback(partial(self._responded, batch, entry))
 
@@ -340,16 +349,16 @@ class Relay(Outbox):
         waits = []
         try:
             for message in self._reader.messages(envelope):
-                if wait := self._pass_on(message):
+                if wait := self._pass_on(message, push.get("cutoff")):
                     waits.append(wait)
         except ValueError as error:
             self.lose("invalid", f"an envelope is malformed: {error}")
 
         return _taken_after(waits) if waits else TAKEN
 
-    def _pass_on(self, message: bytes) -> asyncio.Future[object] | None:
+    def _pass_on(self, message: bytes, cutoff: float | None) -> asyncio.Future[object] | None:
         try:
-            wait = self._on_message(message)
+            wait = self._on_message(message, cutoff)
             return None if wait is None else asyncio.ensure_future(wait)
         except Exception:
             log.exception("Switchboard: a message of another process can't be handled")

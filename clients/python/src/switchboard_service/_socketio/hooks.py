@@ -281,9 +281,17 @@ class Hooks:
         return state.find(sid, namespace) if state else None
 
     def _follow(self, sid: str, namespace: str, room: Any, enters: bool) -> None:
-        if (topic := self._setup.routes.of_room(namespace, room)) and (peer := self._peer(sid, namespace)):
+        if not (peer := self._peer(sid, namespace)):
+            return
+
+        if enters:
+            peer.join_times.enter(room)
+        else:
+            peer.join_times.leave(room)
+
+        if topic := self._setup.routes.of_room(namespace, room):
             peer.follow(room, topic, enters)
-        if self._user and (peer := self._peer(sid, namespace)):
+        if self._user:
             peer.follow_membership(room, enters)
 
     # Replacements of methods of the server

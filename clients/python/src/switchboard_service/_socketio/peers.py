@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import sys
+import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
@@ -19,6 +20,7 @@ from .._relay.outbox import promise
 from .._writes import TOO_SLOW
 from .backlog import AwaitedPacket, settle
 from .modes import settled
+from .newcomers import JoinTimes, joins_asked_at
 from .packet_gate import PacketGate, awaited_joins
 from .routes import topic_name
 from .sockets import SID, Socket
@@ -45,6 +47,7 @@ class Peer:
     def __init__(self, state: "ServerState", socket: Socket, gate: PacketGate) -> None:
         self.socket = socket
         self.gate = gate
+        self.join_times = JoinTimes(socket.sid)
         self.is_new = True
         """Whether the `connect` handler has not accepted the socket yet."""
         self.is_admitted = False
@@ -186,12 +189,13 @@ class Peer:
         reply.add_done_callback(lambda _: manager.callbacks.get(sid, {}).pop(ack, None))
         await self._emit(event, data, ack)
 
-    def _subscribe(self, rooms: list[object], begins: bool) -> None:
+    def _subscribe(self, rooms: dict[object, float], begins: bool) -> None:
+        """Enters or leaves rooms, each with the time at which a service has asked for that."""
         manager = self._state.manager
         change: Callable[..., None] = manager.basic_enter_room if begins else manager.basic_leave_room
-        for room in rooms:
+        for room, asked_at in rooms.items():
             # The framework refuses the room of another socket, and a socket that has just left.
-            with contextlib.suppress(ValueError, KeyError), awaited_joins():
+            with contextlib.suppress(ValueError, KeyError), awaited_joins(), joins_asked_at(asked_at):
                 change(self.socket.sid, self.socket.namespace, room)
 
     # Methods in the loop of the relay
@@ -268,7 +272,8 @@ class Peer:
 
         confirmation = None
         if topic in self._rooms:
-            confirmation = self._relay.enter(self._registration, topic, as_member=False)
+            since = self.join_times.earliest(self._rooms[topic])
+            confirmation = self._relay.enter(self._registration, topic, since, as_member=False)
         else:
             self._relay.leave(self._registration, topic)
 
@@ -333,15 +338,17 @@ class Peer:
         self.tell_missed()
 
     async def subscriptions_changed(self, topics: list[str], begins: bool) -> None:
-        rooms: list[object] = []
+        now = time.monotonic()
+        rooms: dict[object, float] = {}
         for topic in topics:
             if begins:
                 if room := self._state.routes.room_of(self.socket.namespace, topic):
-                    rooms.append(room)
+                    rooms[room] = (self._candidate or self._registration)._topics.get(topic, now)
             elif None in self._rooms.get(topic, ()):
                 self._follow(None, topic, None)
             else:
-                rooms += self._rooms.get(topic) or self._untargeted.get(topic, ())
+                ended = self._rooms.get(topic) or self._untargeted.get(topic, set())
+                rooms |= dict.fromkeys(ended, now)
 
         self._state.inbox.put(partial(self._subscribe, rooms, begins))
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
+from .._cutoffs import if_past, remote_join_time
 from .._memberships import Scan
 from .._relay import Relay, RelaySettings
 from .._relay.outbox import REPORT_INTERVAL, promise
@@ -22,6 +23,7 @@ from .fanout import Fanout
 from .inbox import Inbox
 from .members import Members
 from .modes import Mode, Work, settled
+from .newcomers import SkipList, joins_asked_at
 from .packet_gate import PacketGate, awaited_joins
 from .peers import Peer
 from .questions import Questions
@@ -156,19 +158,19 @@ class ServerState:
         log.warning("Switchboard: %d sockets may have missed messages; on_missed names them", len(self._unreported))
         self._unreported.clear()
 
-    def _receive(self, data: bytes) -> Awaitable[object] | None:
+    def _receive(self, data: bytes, cutoff: float | None) -> Awaitable[object] | None:
         kind = data[:1]
         if kind in (messages.QUESTION, messages.ANSWER):
             self._questions.take(data)
         elif kind == messages.PLAIN and self.has_room():
-            self.inbox.put(partial(self._handle, data), len(data))
+            self.inbox.put(partial(self._handle, data, cutoff), len(data))
         elif kind == messages.SHARED and (peer := self.peers.get(data[1:].decode())):
             peer.shares_room = True
         elif kind in (messages.ROOMS, messages.JOIN) and self.has_room():
             change: Future[None] = promise()
             self.members.latest_change = change
             joins: list[Future[None]] = []
-            self.inbox.put(partial(self._change_rooms, data, joins, change), len(data))
+            self.inbox.put(partial(self._change_rooms, data, remote_join_time(cutoff), joins, change), len(data))
             return _joined(change, joins) if kind == messages.JOIN else None
         return None
 
@@ -200,11 +202,17 @@ class ServerState:
 
     # Jobs of the inbox
 
-    def _handle(self, data: bytes) -> object:
+    def _handle(self, data: bytes, cutoff: float | None) -> object:
         message = messages.decode(data, self.manager.json)
         if message["method"] == "emit":
             if not self._may_have_members(message["namespace"], message["room"]):
                 return None
+
+            # The message may have become late in the inbox.
+            if (cutoff := if_past(cutoff)) is not None:
+                newcomers = self._newcomers(message["namespace"], message["room"], cutoff)
+                message["skip_sid"] = SkipList(message["skip_sid"], newcomers)
+
             if self._fanout and self._fanout.takes(message):
                 return self._fanout.emit(message)
             if not LISTS_ARGUMENTS:
@@ -214,6 +222,11 @@ class ServerState:
     def _may_have_members(self, namespace: str, room: object) -> bool:
         return not isinstance(room, str) or room in self.manager.rooms.get(namespace, ())
 
+    def _newcomers(self, namespace: str, room: object, cutoff: float) -> list[str]:
+        rooms = room if isinstance(room, list) else [room]
+        peers = (self.peers.get(sid) for sid, _ in self.manager.get_participants(namespace, room))
+        return [peer.socket.sid for peer in peers if peer and peer.join_times.earliest(rooms) > cutoff]
+
     def _dispatch(self, message: dict[str, Any]) -> object:
         if message["method"] not in METHODS:
             return None
@@ -221,10 +234,12 @@ class ServerState:
         handler = getattr(self.manager, f"_handle_{message['method']}")
         return handler(message)
 
-    async def _change_rooms(self, data: bytes, joins: list[Future[None]], change: Future[None]) -> None:
+    async def _change_rooms(
+        self, data: bytes, asked_at: float, joins: list[Future[None]], change: Future[None]
+    ) -> None:
         try:
             message = messages.decode(data, self.manager.json)
-            with awaited_joins():
+            with awaited_joins(), joins_asked_at(asked_at):
                 await settled(self._dispatch(message))
             if peer := self.find(message.get("sid"), message["namespace"]):
                 joins += peer.gate.joins.copy()

@@ -7,6 +7,7 @@ import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 
+from .._cutoffs import remote_join_time
 from .._errors import SwitchboardError
 from .._registrations import Registration
 from .._relay import AdapterStatus, Identity, Relay, RelaySettings, Sender, status_of
@@ -111,7 +112,9 @@ class Exchange:
             return None
 
         relay = self._open()
-        return self._keep(inbox, relay.register(identity, Member(relay, self.inboxes, inbox, on_close)))
+        member = Member(relay, self.inboxes, inbox, on_close)
+        member.registration = relay.register(identity, member)
+        return self._keep(inbox, member.registration)
 
     async def may_serve(self, registration: Registration) -> bool:
         return await self._open().registry.may_serve(registration)
@@ -154,7 +157,8 @@ class Exchange:
         """Makes the registry agree with the present groups of a channel, so that the order in which
         changes reach this thread does not matter."""
         registration = self._registrations.get(inbox)
-        if topic not in inbox.topics:
+        since = inbox.topics.get(topic)
+        if since is None:
             if registration:
                 self._open().leave(registration, topic)
             return None
@@ -163,7 +167,7 @@ class Exchange:
             relay = self._open()
             member = Member(relay, self.inboxes, inbox) if "!" in inbox.name else NamedMember(relay, self, inbox)
             registration = self._keep(inbox, relay.guest(member))
-        return self._open().enter(registration, topic)
+        return self._open().enter(registration, topic, since)
 
     def _keep(self, inbox: Inbox, registration: Registration) -> Registration:
         # A full channel drops messages. Without the middleware, nothing could close its socket.
@@ -190,10 +194,10 @@ class Exchange:
                 "that of SwitchboardPubSubChannelLayer concerns only its caller"
             )
 
-    def _on_message(self, envelope: bytes) -> Awaitable[object] | None:
+    def _on_message(self, envelope: bytes, cutoff: float | None) -> Awaitable[object] | None:
         kind, name, body = unpack(envelope)
         if kind == GROUP:
-            self.inboxes.fan_out(name, body)
+            self.inboxes.fan_out(name, body, cutoff)
         elif kind == FLUSH:
             self._warn_of_flush()
             self._flush()
@@ -208,7 +212,7 @@ class Exchange:
             self.inboxes.deliver(name, body)
         elif kind == DISCARD:
             self.discard(name, body.decode())
-        elif kind == ADD and (inbox := self.inboxes.join(name, body.decode())):
+        elif kind == ADD and (inbox := self.inboxes.join(name, body.decode(), remote_join_time(cutoff))):
             return self._follow(inbox, body.decode())
         return None
 

@@ -45,7 +45,8 @@ class Inbox:
         self.entries: deque[Entry] = deque()
         self.size = 0
         """Bytes of all entries."""
-        self.topics: set[str] = set()
+        self.topics: dict[str, float] = {}
+        """Topics of its groups, each with the time of the request for the join."""
         self.events: Container[str] = ()
         """Types of the events that the reader takes."""
         self.has_consumer = False

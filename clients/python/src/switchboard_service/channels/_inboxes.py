@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Container
 from concurrent.futures import Future
 from dataclasses import dataclass
 
+from .._cutoffs import if_past
 from .._relay.outbox import promise
 from .._reporting import ErrorReporter
 from .._waiting import running_loop
@@ -104,19 +105,20 @@ class Inboxes:
 
     # Groups
 
-    def join(self, name: str, topic: str) -> Inbox | None:
-        """Returns the channel, unless its consumer has ended."""
+    def join(self, name: str, topic: str, since: float | None = None) -> Inbox | None:
+        """Returns the channel, unless its consumer has ended. `since` is the time of the request,
+        if that has waited. A repetition keeps the first time."""
         with self._lock:
             if inbox := self._reach(name):
-                inbox.topics.add(topic)
                 inbox.joined_at = time.monotonic()
+                inbox.topics.setdefault(topic, inbox.joined_at if since is None else since)
                 self._groups.setdefault(topic, {})[inbox] = None
             return inbox
 
     def leave(self, inbox: Inbox, topic: str) -> None:
         with self._lock:
             if topic in inbox.topics:
-                inbox.topics.remove(topic)
+                del inbox.topics[topic]
                 del self._groups[topic][inbox]
                 if not self._groups[topic]:
                     del self._groups[topic]
@@ -141,12 +143,16 @@ class Inboxes:
             entry = Entry(time.monotonic() + self.limits.expiry, event, size, taken)
             return self._deliver(inbox.name, entry) and (taken or True)
 
-    def fan_out(self, topic: str, payload: bytes) -> None:
+    def fan_out(self, topic: str, payload: bytes, cutoff: float | None = None) -> None:
+        """Queues a message for the channels of a group, except those that joined after `cutoff`."""
         if topic not in self._groups:
             return
 
         with self._lock:
-            members = self._groups.get(topic, ())
+            members: Collection[Inbox] = self._groups.get(topic, ())
+            if (cutoff := if_past(cutoff)) is not None:
+                members = [inbox for inbox in members if inbox.topics[topic] <= cutoff]
+
             full = self._put(members, self._entry(payload))
             self.mark_gap(full)
 

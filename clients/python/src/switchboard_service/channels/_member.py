@@ -8,6 +8,7 @@ from concurrent.futures import Future, InvalidStateError
 from .._clients import Message, size_of
 from .._errors import HandlerError
 from .._open_calls import IncomingCall
+from .._registrations import Registration
 from .._relay import Relay
 from ._inbox import CALL, PUSH, Inbox
 from ._inboxes import Inboxes
@@ -21,6 +22,8 @@ class Member:
     """Client of the registry, whose methods run in the thread of the layer."""
 
     def __init__(self, relay: Relay, inboxes: Inboxes, inbox: Inbox, on_close: CloseHandler | None = None) -> None:
+        self.registration: Registration | None = None
+        """Entry of a user. Services can subscribe no other channel."""
         self._relay = relay
         self._inboxes = inboxes
         self._inbox = inbox
@@ -74,8 +77,9 @@ class Member:
         self._inboxes.mark_gap([self._inbox])
 
     async def subscriptions_changed(self, topics: list[str], begins: bool) -> None:
+        asked_at = self.registration._topics if self.registration else {}
         for topic in topics:
             if begins:
-                self._inboxes.join(self._inbox.name, topic)
+                self._inboxes.join(self._inbox.name, topic, asked_at.get(topic))
             else:
                 self._inboxes.leave(self._inbox, topic)

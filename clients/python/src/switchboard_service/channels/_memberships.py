@@ -9,6 +9,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from .._cutoffs import EARLIEST
 from .._relay import Relay
 from ._dispatch import Parcel
 from ._envelope import CLAIM, MEMBERSHIP, pack
@@ -39,7 +40,8 @@ class Memberships:
 
     async def add(self, membership: Membership, added_ns: int) -> None:
         exchange = self._exchange
-        inbox = exchange.inboxes.join(membership.channel, membership.topic)
+        # Another process may have held the membership until now, for an unknown time.
+        inbox = exchange.inboxes.join(membership.channel, membership.topic, EARLIEST)
         assert inbox, "only the channel of a consumer ends"
         inbox.on_first_entry = partial(exchange.soon, partial(exchange.work.forward_soon, inbox.name))
         self.claims[membership] = Claim(added_ns, exchange.name)

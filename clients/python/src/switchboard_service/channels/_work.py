@@ -11,6 +11,7 @@ from collections.abc import Callable
 from functools import cached_property
 
 from .._clients import Message
+from .._cutoffs import EARLIEST
 from .._errors import SwitchboardError
 from .._registrations import Registration
 from .._relay import Relay, RelaySettings
@@ -67,13 +68,13 @@ class WorkQueues:
     def become_keeper(self) -> None:
         if not (self._is_keeper or self._is_stopped):
             self._is_keeper = True
-            self._open_relay().enter(self._guest, self._topic(KEEPERS))
+            self._open_relay().enter(self._guest, self._topic(KEEPERS), EARLIEST)
 
     def listen(self, name: str) -> None:
         if not self._is_stopped:
             self.become_keeper()
             self.held.add(name)
-            self._open_relay().enter(self._guest, self._topic(name))
+            self._open_relay().enter(self._guest, self._topic(name), EARLIEST)
 
     def release_unread(self) -> None:
         for name in list(self.held):
