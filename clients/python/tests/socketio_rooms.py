@@ -2,6 +2,7 @@
 
 import asyncio
 import importlib
+import secrets
 import socket
 import subprocess
 import sys
@@ -12,10 +13,11 @@ from unittest import mock
 
 from flask import Flask
 from flask_socketio import SocketIO
-from kit import APIS, PATIENCE, effort, eventually, unique
+from kit import APIS, PATIENCE, PATIENT, effort, eventually, unique
 from socketio_kit import ManagerTest
 
-from switchboard_service._relay import outbox
+from switchboard_service import SwitchboardError
+from switchboard_service._relay import outbox, topic_of
 from switchboard_service._socketio import compatibility
 from switchboard_service.socketio import AsyncSwitchboardManager, SwitchboardManager
 
@@ -56,6 +58,62 @@ class SettingsTest(unittest.TestCase):
 
 
 class AsyncRoomsTest(ManagerTest):
+    async def pushes_end_as(self, topic: str, expected: str) -> None:
+        async def push() -> str:
+            try:
+                return (await self.service.push_to_topic(topic, 1, **PATIENT)).outcome
+            except SwitchboardError as refusal:
+                return refusal.code
+
+        await self.becomes(push, expected, lambda outcome: outcome)
+
+    async def test_a_room_that_is_not_targeted_is_offline_only_without_members(self) -> None:
+        app = self.app(user=None)
+        browser = await self.browser(app.port)
+        await browser.send("40/a#b,")
+        await eventually(lambda: app.manager.rooms.get("/a#b"))
+        sids = {"/": browser.sid, "/a#b": next(iter(app.manager.rooms["/a#b"][None]))}
+
+        name = unique("room")
+        number = secrets.randbits(48)
+        rooms = [
+            ("/", name, name),
+            ("/", number, str(number)),
+            ("/", f"/c#{name}", f"/c#{name}"),
+            ("/", f"${name}", topic_of(f"${name}")),
+            ("/a#b", f"{name}#d", f"/a#b#{name}#d"),
+            ("/a#b", name * 8, topic_of(f"/a#b#{name * 8}")),
+        ]
+        for namespace, room, topic in rooms:
+            await self.pushes_end_as(topic, "offline")
+            await app.run(app.sio.enter_room, sids[namespace], room, namespace)
+            await self.pushes_end_as(topic, "conflict")
+            await self.pushes_end_as(f"${name}", "offline")
+            await app.run(app.sio.leave_room, sids[namespace], room, namespace)
+            await self.pushes_end_as(topic, "offline")
+        self.assertEqual((browser.events, app.manager._current().unlisted._hashed), ([], {}))
+
+        await self.pushes_end_as(str(browser.sid), "conflict")
+        await browser.close()
+        await self.pushes_end_as(str(browser.sid), "offline")
+
+    async def test_a_socket_with_a_topic_and_its_untargeted_rooms_counts_once(self) -> None:
+        app = self.app()
+        name = unique("user")
+        number = secrets.randbits(48)
+        subscriber = await self.user(app, name)
+        other = await self.browser(app.port)
+        for browser, room in (subscriber, number), (other, number), (other, str(number)):
+            await app.run(app.sio.enter_room, browser.sid, room)
+
+        await self.becomes(lambda: self.service.subscribe(name, [str(number)]), 1, lambda done: done.connections)
+        await self.becomes(lambda: self.service.topic(str(number)), 2, lambda topic: topic.connections)
+
+    async def test_a_server_that_targets_all_rooms_is_not_asked_for_unlisted_ones(self) -> None:
+        app = self.app(targeted=["*"])
+        await self.browser(app.port)
+        self.assertNotIn("$unlisted", app.manager._current().relay._session.topics.rooms)
+
     async def test_a_targeted_room_reaches_only_servers_with_members(self) -> None:
         sender = self.app()
         holder = self.app()

@@ -3,8 +3,10 @@
 import asyncio
 import itertools
 import re
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from ._clients import Client
 from ._encoding import Json
 from ._errors import SwitchboardError
 from ._registrations import Registration
@@ -51,6 +53,8 @@ class Topics:
         """Topics whose pushes the directory sends here."""
         self.unsent: dict[str, None] = {}
         """Topics that need a `join` or a `leave`. A change and its reversal leave nothing here."""
+        self.find_unlisted: Callable[[str], set[Client]] | None = None
+        """Search of an adapter for the sockets in a room that is no topic, by topic name."""
         self._sent: set[str] = set()
         """Topics whose latest operation in a batch is `join`."""
         self._versions = itertools.count(1)
@@ -61,6 +65,9 @@ class Topics:
         return list(room.members.values()) if room else []
 
     def count(self, topic: str) -> int:
+        """Number of the sockets that have a topic, as a subscription or as an unlisted room."""
+        if self.find_unlisted and (unlisted := self.find_unlisted(topic)):
+            return len(unlisted | {one._client for one in self.members(topic) if not one._is_hidden})
         return self.rooms[topic].sockets if topic in self.rooms else 0
 
     def version(self, topic: str) -> int:

@@ -36,6 +36,9 @@ SWEEP = 1.0
 PING = 0.2
 """Time for the answer to a ping, in seconds."""
 
+UNLISTED = "$unlisted"
+"""Topic of the processes that have subscribers of topics which they do not join."""
+
 TAKEN: Json = {"delivered": 1}
 
 
@@ -243,6 +246,12 @@ class Relay(Outbox):
 
     def release(self, topic: str) -> None:
         self.leave(self._process, topic)
+
+    def declare_unlisted(self, subscribers_of: Callable[[str], set[Client]]) -> None:
+        """Makes the cluster ask this process before it calls a topic offline. `subscribers_of`
+        finds the sockets that have a topic without `enter`. Call this before `ready`."""
+        self._session.topics.find_unlisted = subscribers_of
+        self._own_topics.append(self.hold(UNLISTED))
 
     async def _joined(self, registration: Registration, topic: str, room: Room, as_member: bool) -> bool:
         try:

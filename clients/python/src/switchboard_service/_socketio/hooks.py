@@ -281,7 +281,11 @@ class Hooks:
         return state.find(sid, namespace) if state else None
 
     def _follow(self, sid: str, namespace: str, room: Any, enters: bool) -> None:
-        if not (peer := self._peer(sid, namespace)):
+        if not (state := self._current()):
+            return
+
+        state.unlisted.follow(namespace, room)
+        if not (peer := state.find(sid, namespace)):
             return
 
         if enters:

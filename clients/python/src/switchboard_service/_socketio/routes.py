@@ -15,6 +15,10 @@ class Routes:
         self.patterns = listed(targeted) or []
         self._pattern = any_of(pattern.split("*") for pattern in self.patterns)
 
+    @property
+    def targets_all(self) -> bool:
+        return any(set(pattern) == {"*"} for pattern in self.patterns)
+
     def only(self, patterns: list[str]) -> "Routes":
         return Routes(self._settings, patterns)
 

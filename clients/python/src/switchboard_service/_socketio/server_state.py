@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
+from .._clients import Client
 from .._cutoffs import if_past, remote_join_time
 from .._memberships import Scan
 from .._relay import Relay, RelaySettings
@@ -29,6 +30,7 @@ from .peers import Peer
 from .questions import Questions
 from .routes import Routes, topic_name
 from .sockets import Socket
+from .unlisted import UnlistedRooms
 
 METHODS = frozenset(("emit", "callback", "disconnect", "enter_room", "leave_room", "close_room"))
 """Methods of the messages of `PubSubManager`."""
@@ -57,12 +59,15 @@ class ServerState:
         self.routes = setup.routes
         self.peers: dict[str, Peer] = {}
         self.gates: dict[str, PacketGate] = {}
+        self.unlisted = UnlistedRooms(self.manager, self.routes)
         self.has_exclusives = False
         self.web_server = WebServer()
 
         self.relay = Relay(setup.settings, self._receive, name=manager.host_id)
         if manager._user:
             self.relay.memberships.scan_rooms = self._scan_rooms
+        if not self.routes.targets_all:
+            self.relay.declare_unlisted(self._unlisted_peers)
 
         # The first socket of a namespace would otherwise wait for the directory.
         for namespace in _declared_namespaces(manager.server):
@@ -175,11 +180,22 @@ class ServerState:
         return None
 
     def _sockets_in(self, namespace: str, room: Any) -> list[Socket]:
+        return [peer.socket for peer in self._peers_in(namespace, room)]
+
+    def _peers_in(self, namespace: str, room: Any) -> list[Peer]:
         if not self.peers:
             return []
 
         peers = (self.peers.get(sid) for sid, _ in self.manager.get_participants(namespace, room))
-        return [peer.socket for peer in peers if peer and not peer.is_released]
+        return [peer for peer in peers if peer and not peer.is_released]
+
+    def _unlisted_peers(self, topic: str) -> set[Client]:
+        peers: set[Client] = set()
+        for namespace, room in self.unlisted.of_topic(topic):
+            # The last member may leave in another thread while the framework reads the room.
+            with contextlib.suppress(KeyError):
+                peers.update(self._peers_in(namespace, room))
+        return peers
 
     def _scan_rooms(self) -> Scan:
         """Finds the sockets in the untargeted rooms that new member rules cover."""
@@ -224,8 +240,7 @@ class ServerState:
 
     def _newcomers(self, namespace: str, room: object, cutoff: float) -> list[str]:
         rooms = room if isinstance(room, list) else [room]
-        peers = (self.peers.get(sid) for sid, _ in self.manager.get_participants(namespace, room))
-        return [peer.socket.sid for peer in peers if peer and peer.join_times.earliest(rooms) > cutoff]
+        return [peer.socket.sid for peer in self._peers_in(namespace, room) if peer.join_times.earliest(rooms) > cutoff]
 
     def _dispatch(self, message: dict[str, Any]) -> object:
         if message["method"] not in METHODS:
