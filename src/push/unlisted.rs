@@ -95,7 +95,7 @@ impl<V: View, L: Local> Router<V, L> {
         session: &Session,
         topics: &[Arc<str>],
     ) -> Objections {
-        let ask = GatewayAsk::Counts(topics.to_vec());
+        let ask = GatewayAsk::UnlistedCounts(topics.to_vec());
         let answer = self
             .queries
             .ask_session(epoch, session, ask, COUNTS_WITHIN)

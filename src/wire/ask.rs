@@ -140,6 +140,9 @@ pub enum GatewayAsk {
     Report,
     /// Reads the code with which a former connection was closed.
     CloseCode(Serial),
+    /// Only in `Carried`: counts the subscribers of those of these topics that the process does not
+    /// join. Answered with `Counts`.
+    UnlistedCounts(Vec<Arc<str>>),
 }
 
 /// Clients of a custom gateway that may have missed pushes.

@@ -249,7 +249,7 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             GatewayAnswer::LastEvent(None)
         }
         GatewayAsk::Carried(id, ask) => Box::pin(ask_process(context, id, *ask)).await,
-        GatewayAsk::Missed(_) => GatewayAnswer::Unanswered,
+        GatewayAsk::Missed(_) | GatewayAsk::UnlistedCounts(_) => GatewayAnswer::Unanswered,
         GatewayAsk::Call(_) | GatewayAsk::CancelCall(_) => {
             unreachable!("the link takes these itself")
         }

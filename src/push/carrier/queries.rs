@@ -33,7 +33,10 @@ impl CarriedStream {
                 self.exchange::<IgnoredAny>(&notice).await?;
                 GatewayAnswer::Noted
             }
-            GatewayAsk::Counts(topics) => GatewayAnswer::Counts(self.counts(&topics).await?),
+            GatewayAsk::Counts(topics) => GatewayAnswer::Counts(self.counts(&topics, false).await?),
+            GatewayAsk::UnlistedCounts(topics) => {
+                GatewayAnswer::Counts(self.counts(&topics, true).await?)
+            }
             GatewayAsk::Most { prefix, .. } if !self.owns(&prefix) => {
                 GatewayAnswer::Most(Vec::new())
             }
@@ -81,7 +84,7 @@ impl CarriedStream {
         scope::app_of(name) == self.app.as_deref()
     }
 
-    async fn counts(&self, topics: &[Arc<str>]) -> Option<Vec<u64>> {
+    async fn counts(&self, topics: &[Arc<str>], unlisted: bool) -> Option<Vec<u64>> {
         let own: Vec<_> = topics
             .iter()
             .filter(|topic| self.owns(topic))
@@ -93,6 +96,7 @@ impl CarriedStream {
             let query = Query {
                 query: QueryKind::Counts,
                 topics: Some(own),
+                unlisted,
                 ..Query::default()
             };
             self.query(&query).await?

@@ -39,6 +39,9 @@ pub struct Query {
     /// Topics to count, to subscribe to, or to leave.
     #[serde(skip_serializing_if = "is_default")]
     pub topics: Option<Vec<String>>,
+    /// Whether only the subscribers of topics count that the process does not join.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unlisted: bool,
     /// Connections to change, or whose topics are listed.
     #[serde(skip_serializing_if = "is_default")]
     pub connections: Option<Vec<String>>,

@@ -308,7 +308,8 @@ async fn a_topic_is_offline_only_if_no_process_has_unlisted_subscribers_of_it() 
         for (count, status, code) in [(0, 404, "offline"), (2, 409, "conflict")] {
             let push = cluster.begin(&api, "/v1/topics/hall/push", json!({ "data": 1 }));
             let query = stream.frame("query").await;
-            assert_eq!(query["body"]["topics"], json!(["hall"]));
+            let expected = json!({ "query": "counts", "topics": ["hall"], "unlisted": true });
+            assert_eq!(query["body"], expected);
             stream.answer(&query, json!({ "counts": [count] })).await;
 
             let answer = push.response().await;
