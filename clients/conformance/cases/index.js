@@ -5,6 +5,7 @@ import * as carriers from './carriers.js';
 import * as control from './control.js';
 import * as delivery from './delivery.js';
 import * as keys from './keys.js';
+import * as lateness from './lateness.js';
 import * as ledger from './ledger.js';
 import * as losses from './losses.js';
 import * as members from './members.js';
@@ -39,6 +40,8 @@ export const STEADY = new Map([
   ['queries', rooms.queries],
   ['subscribe', rooms.subscribeByService],
   ['topic-lists', rooms.listsOfTopics],
+  ['late-broadcast', lateness.lateBroadcast],
+  ['late-push', lateness.latePush],
   ['published', rooms.publishedByClient],
   ['churn', rooms.churn],
   ['newest-wins', control.newestWins],

@@ -6,6 +6,7 @@ import { WebSocket, WebSocketServer } from 'ws';
 /**
  * @import { IncomingHttpHeaders } from 'node:http'
  * @import { AddressInfo } from 'node:net'
+ * @typedef {{ type: string, [field: string]: any }} Frame
  */
 
 const KEY_HEADERS = ['authorization', 'x-api-key'];
@@ -21,6 +22,10 @@ export class SteadyCarrier {
   /** Whether a server has asked for the end of its session. It need not wait for a slow answer. */
   hasSeenEnd = false;
   #api;
+  /** @type {(frame: Frame) => boolean} */
+  #isHeld = () => false;
+  /** @type {{ frame: Frame, to: WebSocket }[]} */
+  #held = [];
 
   #listener = createServer((request, response) => {
     this.hasSeenEnd ||= request.method === 'DELETE' && `${request.url}`.startsWith('/v1/sessions/');
@@ -45,6 +50,30 @@ export class SteadyCarrier {
     return `http://${host}:${/** @type {AddressInfo} */ (this.#listener.address()).port}`;
   }
 
+  get held() {
+    return this.#held.map(({ frame }) => frame);
+  }
+
+  /**
+   * Keeps these text frames of both directions until `release`.
+   * @param {(frame: Frame) => boolean} isHeld
+   */
+  hold(isHeld) {
+    this.#isHeld = isHeld;
+  }
+
+  release() {
+    this.#isHeld = () => false;
+    for (const { frame, to } of this.#held.splice(0)) to.send(JSON.stringify(frame));
+  }
+
+  /** Closes the stream, and loses the frames that are held. */
+  breakStream() {
+    this.#held = [];
+    this.release();
+    for (const socket of this.#streams.clients) socket.terminate();
+  }
+
   /**
    * @param {WebSocket} server which sends nothing before the gateway's `hello`
    * @param {IncomingHttpHeaders} received
@@ -52,28 +81,37 @@ export class SteadyCarrier {
   #carry(server, received) {
     const headers = Object.fromEntries(Object.entries(received).filter(([name]) => KEY_HEADERS.includes(name)));
     const gateway = new WebSocket(`${this.#api}/v1/sessions:stream`, { headers, maxPayload: 0 });
-    forward(server, gateway);
-    forward(gateway, server);
+    this.#forward(server, gateway);
+    this.#forward(gateway, server);
 
     server.on('message', (data, isBinary) => {
       const frames = isBinary ? [] : [JSON.parse(`${data}`)].flat();
       this.hasSeenEnd ||= frames.some(({ type }) => type === 'end');
     });
   }
+
+  /**
+   * @param {WebSocket} from
+   * @param {WebSocket} to
+   */
+  #forward(from, to) {
+    from.on('message', (data, isBinary) => {
+      if (isBinary) return to.send(data);
+      for (const frame of [JSON.parse(`${data}`, withTimes)].flat()) {
+        if (this.#isHeld(frame)) this.#held.push({ frame, to });
+        else to.send(JSON.stringify(frame));
+      }
+    });
+    from.on('close', () => to.close());
+    // The event `close` follows.
+    from.on('error', () => {});
+  }
 }
 
 /**
- * @param {WebSocket} from
- * @param {WebSocket} to
+ * @param {string} name
+ * @param {unknown} value
  */
-function forward(from, to) {
-  from.on('message', (data, isBinary) => to.send(isBinary ? data : withTimes(`${data}`)));
-  from.on('close', () => to.close());
-  // The event `close` follows.
-  from.on('error', () => {});
-}
-
-/** @param {string} text */
-function withTimes(text) {
-  return JSON.stringify(JSON.parse(text), (name, value) => TIMES.get(name) ?? value);
+function withTimes(name, value) {
+  return TIMES.get(name) ?? value;
 }

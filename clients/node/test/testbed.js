@@ -116,7 +116,12 @@ export async function openRelay(t, api = apis[0]) {
   const sockets = new Set();
   const { hostname, port } = new URL(api ?? '');
   const cut = () => sockets.forEach((socket) => socket.destroy());
-  const relay = { url: '', refuses: false, dropsAnswers: false, hangs: 0, cut, frames: /** @type {any[]} */ ([]) };
+  /** Leaves the bytes of the open connections in their buffers, until a call of the result. */
+  const hold = () => {
+    sockets.forEach((socket) => socket.cork());
+    return () => sockets.forEach((socket) => socket.uncork());
+  };
+  const relay = { url: '', refuses: false, dropsAnswers: false, hangs: 0, cut, hold, frames: /** @type {any[]} */ ([]) };
   const server = createServer({ noDelay: true }, (near) => {
     if (relay.refuses) return void near.destroy();
     if (relay.hangs > 0) {

@@ -112,6 +112,7 @@ pub enum ProcessFrame<'a> {
     /// Renewal of the lease, with a batch of operations.
     Sync {
         id: u64,
+        clock: u64,
         body: SyncRequest<&'a [Operation]>,
     },
     /// End of the session.
@@ -120,7 +121,12 @@ pub enum ProcessFrame<'a> {
         body: crate::http::EndSessionBody,
     },
     /// Push of the process, whose body is a [`PushRequest`].
-    Push { id: u64, body: &'a RawValue },
+    Push {
+        id: u64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        began: Option<u64>,
+        body: &'a RawValue,
+    },
     /// Answer to the frame with this `seq`.
     Result { re: u64, body: &'a RawValue },
     /// Confirmation that the process has read all frames up to `seq`.

@@ -15,6 +15,13 @@ import { withTrace } from './trace.js';
 /** Result of a message that the process has taken. */
 export const TAKEN = Object.freeze({ delivered: 1 });
 
+/**
+ * Cutoffs of the messages to the process that have come late. An adapter leaves out the sockets
+ * that have subscribed since.
+ * @type {WeakMap<Message, number>}
+ */
+export const CUTOFFS = new WeakMap();
+
 export class Dispatcher {
   #session;
   #calls;
@@ -62,7 +69,7 @@ export class Dispatcher {
       case 'topics':
         return this.#toTopics(body);
       case 'all':
-        return this.#broadcast(body, undefined, this.#connections());
+        return this.#broadcast(body, undefined, this.#connections(body));
       case 'session':
         return this.#toProcess(body);
       case 'call':
@@ -101,30 +108,34 @@ export class Dispatcher {
   /** @param {any} push */
   #toProcess(push) {
     if (!this.#process) return { delivered: 0, failed: 1 };
-    return andThen(this.#deliveries.write(push, messageOf(push), [this.#process]), ([receipt]) =>
+
+    const message = messageOf(push);
+    if (push.cutoff !== undefined) CUTOFFS.set(message, push.cutoff);
+    return andThen(this.#deliveries.write(push, message, [this.#process]), ([receipt]) =>
       receipt?.status === 'written' ? TAKEN : { delivered: 0, failed: 1 },
     );
   }
 
-  #connections() {
-    return [...this.#session.sockets.values()].filter(({ anonymous }) => !anonymous);
+  /** @param {{ cutoff?: number }} push */
+  #connections({ cutoff = Infinity }) {
+    return [...this.#session.sockets.values()].filter(({ anonymous, arrivedAt }) => !anonymous && arrivedAt <= cutoff);
   }
 
-  /** @param {{ topic: string, except_topics?: string[] }} push */
-  #subscribers({ topic, except_topics: others }) {
-    const members = [...this.#session.topics.members(topic)];
+  /** @param {{ topic: string, except_topics?: string[], cutoff?: number }} push */
+  #subscribers({ topic, except_topics: others, cutoff }) {
+    const members = this.#session.topics.membersAt(topic, cutoff);
     return others ? members.filter((entry) => !others.some((other) => entry.topics?.has(other))) : members;
   }
 
   /**
-   * Writes to each subscriber once, under the first topic that it has.
-   * @param {{ topics: string[] }} push
+   * Writes to each subscriber once, under the first topic that it had at the cutoff.
+   * @param {{ topics: string[], cutoff?: number }} push
    */
   async #toTopics(push) {
     /** @type {Set<Entry>} */
     const reached = new Set();
     const parts = push.topics.map((topic) => {
-      const entries = [...this.#session.topics.members(topic)].filter((entry) => !reached.has(entry));
+      const entries = this.#session.topics.membersAt(topic, push.cutoff).filter((entry) => !reached.has(entry));
       for (const entry of entries) reached.add(entry);
       return entries.length > 0 ? this.#broadcast(push, topic, entries) : undefined;
     });

@@ -23,6 +23,7 @@ export async function answerQuery(session, log, body, signal) {
   const { topics } = session;
   switch (body.query) {
     case 'counts':
+      if (body.unlisted) return { counts: topics.countUnlisted(body.topics) };
       return { counts: body.topics.map((/** @type {string} */ name) => topics.count(name)) };
     case 'members':
       if (body.known === topics.version(body.topic)) await nextChange(topics, body.topic, body.timeout_ms ?? 0, signal);

@@ -3,6 +3,7 @@ import { describe } from '../endpoint.js';
 import { SwitchboardError, errorBody, errorOf } from '../errors.js';
 import { TAKEN } from './dispatch.js';
 import { setLoopTimeout } from './loop-timeout.js';
+import { RemoteClock } from './remote-clock.js';
 import { traceOf } from './trace.js';
 
 /**
@@ -77,6 +78,7 @@ export class SessionStream {
   #freeIds = [];
   /** Calls and queries without a result, by `seq`. @type {Map<number, AbortController>} */
   #cancellable = new Map();
+  #carrierClock = new RemoteClock();
   #received = 0;
   #acknowledged = 0;
   #isFlushDue = false;
@@ -140,15 +142,20 @@ export class SessionStream {
    * @param {string} body JSON
    * @param {OnResponse} onResponse runs before the next frame is read
    * @param {Buffer} [payload]
+   * @param {number} [began] time at which the program has asked for a broadcast
    */
-  request(type, body, onResponse, payload) {
+  request(type, body, onResponse, payload, began) {
     if (this.isClosed) return queueMicrotask(() => onResponse(0, undefined));
     if (type === 'end') this.#sendDeferred();
 
     const id = this.#freeIds.pop() ?? this.#requests.length;
     this.#requests[id] = onResponse;
 
-    const text = `{"type":"${type}","id":${id},"body":${body}}`;
+    let head = `"type":"${type}","id":${id}`;
+    if (type === 'sync') head += `,"clock":${Math.floor(performance.now())}`;
+    if (began !== undefined) head += `,"began":${Math.ceil(began)}`;
+
+    const text = `{${head},"body":${body}}`;
     this.#send(payload ? binaryFrame(text, payload) : text);
   }
 
@@ -210,6 +217,7 @@ export class SessionStream {
    */
   #handle(frame, bytes) {
     if (frame.seq !== undefined) return this.#serve(frame, bytes);
+    if (frame.clock !== undefined) this.#carrierClock.observe(frame.clock, performance.now());
 
     if (frame.type === 'response') {
       const onResponse = this.#requests[frame.re];
@@ -254,6 +262,7 @@ export class SessionStream {
     if (type !== 'deliver' && type !== 'query') return this.#answer(seq, {});
 
     body.bytes = bytes;
+    if (body.cutoff !== undefined) body.cutoff = this.#passed(body.cutoff);
     if ('traceparent' in frame) body.trace = traceOf(frame);
     if (typeof body.data_b64 === 'string') body.data = Buffer.from(body.data_b64, 'base64');
 
@@ -276,6 +285,15 @@ export class SessionStream {
         this.#cancellable.delete(seq);
         if (!caller?.signal.aborted) this.#answer(seq, answer);
       });
+  }
+
+  /**
+   * Converts the cutoff of a broadcast to the own clock. Only a late broadcast keeps one.
+   * @param {number} cutoff
+   */
+  #passed(cutoff) {
+    const local = this.#carrierClock.local(cutoff);
+    return local < performance.now() ? local : undefined;
   }
 
   /**

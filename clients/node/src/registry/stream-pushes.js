@@ -41,6 +41,7 @@ const LATE = 504;
  * @property {number} payloadBytes size as the limit of the carrier counts it
  * @property {number} bytes
  * @property {string} idempotencyKey
+ * @property {number | undefined} began time of the call, if later subscribers could get the push
  * @property {number} deadline
  * @property {boolean} lost whether a stream has closed without its response
  * @property {boolean} isSettled
@@ -54,10 +55,12 @@ export class EncodedPush {
   /**
    * @param {string} fields with the receiver, and without braces
    * @param {string | Buffer} data JSON, or a binary payload
+   * @param {number} [began] time of its newest message
    */
-  constructor(fields, data) {
+  constructor(fields, data, began) {
     this.fields = fields;
     this.data = data;
+    this.began = began;
   }
 }
 
@@ -110,7 +113,8 @@ export class StreamPushes {
     const idempotencyKey = options?.idempotencyKey ?? `${this.#keyPrefix}-${++this.#keys}`;
     const keyJson = options?.idempotencyKey === idempotencyKey ? JSON.stringify(idempotencyKey) : `"${idempotencyKey}"`;
     const { body, payload, payloadBytes, bytes } = encode(target, push, keyJson);
-    const deadline = performance.now() + (options?.deadlineMs ?? DEADLINE_MS.push) + (Number(push.timeoutMs) || 0);
+    const now = performance.now();
+    const deadline = now + (options?.deadlineMs ?? DEADLINE_MS.push) + (Number(push.timeoutMs) || 0);
 
     return new Promise((resolve, reject) => {
       /** @type {PendingPush} */
@@ -122,6 +126,7 @@ export class StreamPushes {
         payloadBytes,
         bytes,
         idempotencyKey,
+        began: beginningOf(target, push, now),
         deadline,
         lost: false,
         isSettled: false,
@@ -277,7 +282,8 @@ export class StreamPushes {
 
     this.#open.push(pending);
     this.#queue.markSent(pending);
-    stream.request('push', pending.body, (status, body) => this.#respond(pending, stream, status, body), pending.payload);
+    const { body, payload, began } = pending;
+    stream.request('push', body, (status, response) => this.#respond(pending, stream, status, response), payload, began);
   }
 
   /**
@@ -368,6 +374,16 @@ export class StreamPushes {
     if (this.#unsettled === 0) this.#onIdle();
     return true;
   }
+}
+
+/**
+ * @param {Target | {}} target
+ * @param {Push} push
+ * @param {number} now
+ */
+function beginningOf(target, push, now) {
+  if (push instanceof EncodedPush) return push.began;
+  return 'user' in target || 'connection' in target ? undefined : now;
 }
 
 /**

@@ -26,6 +26,7 @@ const LIMITS = `a topic has 1 to 128 bytes, in an app up to ${TOPIC_BYTES_MAX}, 
 /**
  * @typedef {object} Membership
  * @property {Topic} topic
+ * @property {number} began time of the first request for it
  * @property {number} claims requests for it that have not failed
  * @property {boolean} isEarly whether the application was told of it before the directory had it
  * @property {boolean} isAccepted whether a request for it has succeeded, so that no limit ends it
@@ -38,6 +39,11 @@ const LIMITS = `a topic has 1 to 128 bytes, in an app up to ${TOPIC_BYTES_MAX}, 
 const NOBODY = new Set();
 
 export class Topics {
+  /**
+   * Counts the subscribers of topics that the process does not join. Only an adapter has some.
+   * @type {(names: string[]) => number[]}
+   */
+  countUnlisted = (names) => names.map(() => 0);
   /** @type {Map<string, Topic>} */
   #topics = new Map();
   /** Topics that need an operation. @type {Set<Topic>} */
@@ -60,6 +66,16 @@ export class Topics {
    */
   members(name) {
     return this.#topics.get(name)?.members ?? NOBODY;
+  }
+
+  /**
+   * Members without those that have subscribed after a time.
+   * @param {string} name
+   * @param {number | undefined} cutoff
+   */
+  membersAt(name, cutoff) {
+    const members = [...this.members(name)];
+    return cutoff === undefined ? members : members.filter(({ topics }) => Number(topics?.get(name)?.began) <= cutoff);
   }
 
   /**
@@ -99,7 +115,7 @@ export class Topics {
     let membership = entry.topics?.get(name);
     if (!membership) {
       const topic = this.#topics.get(name) ?? { name, members: new Set(), holders: 0, state: 'absent', version: 0 };
-      membership = { topic, claims: 0, isEarly: false, isAccepted: false };
+      membership = { topic, began: Math.floor(performance.now()), claims: 0, isEarly: false, isAccepted: false };
       this.#topics.set(name, topic);
       entry.topics ??= new Map();
       entry.topics.set(name, membership);

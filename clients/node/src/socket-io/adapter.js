@@ -3,6 +3,7 @@ import { Adapter } from './base.js';
 import { watchSocket } from './lifetime.js';
 import { Member, refusal } from './member.js';
 import { listOf } from './messages.js';
+import { RoomIndex } from './room-index.js';
 import { namespaceTopic } from './routes.js';
 
 /**
@@ -16,7 +17,10 @@ import { namespaceTopic } from './routes.js';
 const EVENT_PACKET = 2;
 
 /** Room of the sockets that one broadcast leaves out. No application can name it. */
-const FENCED = /** @type {any} */ (Symbol('fenced'));
+const SKIPPED = /** @type {any} */ (Symbol('skipped'));
+
+/** Time by which the cutoff of a message may precede that of an earlier one from its sender. */
+const CUTOFF_ERROR_MS = 1000;
 
 /** `data` of a question for sockets that needs only their IDs. */
 const ONLY_IDS = 'ids';
@@ -28,6 +32,13 @@ export class SwitchboardAdapter extends Adapter {
   #members = new WeakMap();
   /** Servers of the latest `broadcastWithAck`. @type {Promise<number> | undefined} */
   #askedServers;
+  #roomIndex = new RoomIndex(this);
+  /**
+   * Time of the joins that the present message of another server causes. The next emit of that
+   * server must reach these sockets, however late both are.
+   * @type {number | undefined}
+   */
+  #remoteJoinTime;
   #isClosed = false;
 
   /**
@@ -38,7 +49,8 @@ export class SwitchboardAdapter extends Adapter {
     super(nsp);
     this.#hub = hub;
     const localSockets = () => nsp.sockets.values();
-    this.#link = hub.open(nsp.name, { receive: this.#receive.bind(this), localSockets });
+    const countUnlisted = this.#countUnlisted.bind(this);
+    this.#link = hub.open(nsp.name, { receive: this.#receive.bind(this), localSockets, countUnlisted });
 
     // Sockets stay with the adapter that they have connected with.
     if (nsp.sockets.size > 0) {
@@ -83,8 +95,13 @@ export class SwitchboardAdapter extends Adapter {
    * @returns {Promise<void> | void}
    */
   addAll(id, rooms) {
+    const member = this.#memberOf(id);
+    for (const room of rooms) {
+      if (!this.sids.get(id)?.has(room)) member?.joinTimes.join(room, this.#remoteJoinTime ?? performance.now());
+    }
+
     // The hold of the packets begins before a listener of `join-room` can send one.
-    const joined = this.#memberOf(id)?.join(rooms);
+    const joined = member?.join(rooms);
     super.addAll(id, rooms);
     return joined;
   }
@@ -95,7 +112,9 @@ export class SwitchboardAdapter extends Adapter {
    * @param {string} room
    */
   del(id, room) {
-    this.#memberOf(id)?.leave(room);
+    const member = this.#memberOf(id);
+    member?.joinTimes.leave(room);
+    member?.leave(room);
     return super.del(id, room);
   }
 
@@ -105,7 +124,10 @@ export class SwitchboardAdapter extends Adapter {
    */
   delAll(id) {
     super.delAll(id);
-    this.#memberOf(id)?.keepOnly(new Set());
+
+    const member = this.#memberOf(id);
+    member?.joinTimes.leaveAll();
+    member?.keepOnly(new Set());
   }
 
   /**
@@ -130,7 +152,7 @@ export class SwitchboardAdapter extends Adapter {
     const others = options.flags?.local
       ? Promise.resolve(0)
       : this.#hub.askClients(this.#route(message), message, options.flags?.timeout ?? 0, { count, ack });
-    this.#withoutFenced(options, (allowed) => super.broadcastWithAck(packet, allowed, count, ack));
+    this.#withoutSkipped(options, (allowed) => super.broadcastWithAck(packet, allowed, count, ack));
 
     // Socket.IO asks for the number of servers next, and then waits for exactly as many counts.
     this.#askedServers = others.then((servers) => servers + 1);
@@ -373,41 +395,71 @@ export class SwitchboardAdapter extends Adapter {
    * Socket.IO would also encode a packet that has no receiver here.
    * @param {any} packet
    * @param {BroadcastOptions} options
+   * @param {number} [cutoff]
    */
-  #broadcastHere(packet, options) {
+  #broadcastHere(packet, options, cutoff) {
     let hasMembers = options.rooms.size === 0;
     for (const room of options.rooms) hasMembers ||= this.rooms.has(room);
-    if (hasMembers) this.#withoutFenced(options, (allowed) => super.broadcast(packet, allowed));
+    if (hasMembers) this.#withoutSkipped(options, (allowed) => super.broadcast(packet, allowed), cutoff);
   }
 
   /**
-   * Leaves out the exclusive users, while another server may have taken them over.
+   * Leaves out the exclusive users, while another server may have taken them over, and the sockets
+   * that have come after the cutoff of a late emit.
    * @param {BroadcastOptions} options
    * @param {(allowed: BroadcastOptions) => void} broadcast
+   * @param {number} [cutoff]
    */
-  #withoutFenced(options, broadcast) {
-    if (this.#hub.internals.session.isFullyGranted) return broadcast(options);
+  #withoutSkipped(options, broadcast, cutoff) {
+    if (cutoff === undefined && this.#hub.internals.session.isFullyGranted) return broadcast(options);
 
-    const fenced = new Set();
+    const skipped = new Set();
     /** @type {any} */ (this).apply(options, (/** @type {Socket} */ socket) => {
-      if (this.#members.get(socket)?.mayWrite() === false) fenced.add(socket.id);
+      const member = this.#members.get(socket);
+      const meant = [...options.rooms].filter((room) => socket.rooms.has(room));
+      if (member?.joinTimes.isAfter(meant, cutoff ?? Infinity) || member?.mayWrite() === false) skipped.add(socket.id);
     });
-    if (fenced.size === 0) return broadcast(options);
+    if (skipped.size === 0) return broadcast(options);
 
     // `except` takes rooms, and a socket may have left the room of its ID.
-    this.rooms.set(FENCED, fenced);
+    this.rooms.set(SKIPPED, skipped);
     try {
-      broadcast({ ...options, except: new Set(options.except).add(FENCED) });
+      broadcast({ ...options, except: new Set(options.except).add(SKIPPED) });
     } finally {
-      this.rooms.delete(FENCED);
+      this.rooms.delete(SKIPPED);
     }
+  }
+
+  /**
+   * Number of the sockets in the rooms with a topic, unless these rooms are targeted.
+   * @param {string} topic
+   */
+  #countUnlisted(topic) {
+    const isUnlisted = (/** @type {string} */ room) => this.#hub.routes.topicOf(this.nsp.name, room) === undefined;
+    const rooms = this.#roomIndex.roomsOf(topic).filter(isUnlisted);
+    return rooms.reduce((sum, room) => sum + (this.rooms.get(room)?.size ?? 0), 0);
   }
 
   /**
    * @param {Message} message of another server
    * @param {Reply} reply
+   * @param {number} [cutoff]
    */
-  #receive(message, reply) {
+  #receive(message, reply, cutoff) {
+    this.#remoteJoinTime = (cutoff ?? performance.now()) - CUTOFF_ERROR_MS;
+    try {
+      this.#carryOut(message, reply, cutoff);
+    } finally {
+      this.#remoteJoinTime = undefined;
+    }
+  }
+
+  /**
+   * @param {Message} message
+   * @param {Reply} reply
+   * @param {number | undefined} cutoff
+   */
+  #carryOut(message, reply, cutoff) {
     const { kind, data, flags } = message;
     const options = /** @type {BroadcastOptions} */ ({ rooms: new Set(message.rooms), except: new Set(message.except), flags });
     const answer = (/** @type {unknown} */ data) => reply({ kind: 'answer', data });
@@ -415,9 +467,9 @@ export class SwitchboardAdapter extends Adapter {
     switch (kind) {
       case 'emit': {
         const packet = { type: EVENT_PACKET, data };
-        if (!message.ask) return this.#broadcastHere(packet, options);
+        if (!message.ask) return this.#broadcastHere(packet, options, cutoff);
         const ack = (/** @type {unknown} */ data) => reply({ kind: 'ack', data });
-        return this.#withoutFenced(options, (allowed) => super.broadcastWithAck(packet, allowed, answer, ack));
+        return this.#withoutSkipped(options, (allowed) => super.broadcastWithAck(packet, allowed, answer, ack), cutoff);
       }
       case 'join':
         this.#hub.routes.noteJoin(this.nsp.name, message.rooms, data);

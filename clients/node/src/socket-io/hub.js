@@ -1,6 +1,7 @@
 /** Part of the adapter that all namespaces of a server share: the session, and its messages. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { SwitchboardError } from '../errors.js';
+import { CUTOFFS } from '../registry/dispatch.js';
 import { Registry, internalsOf } from '../registry/registry.js';
 import { EncodedPush } from '../registry/stream-pushes.js';
 import { Agreement } from './agreement.js';
@@ -10,7 +11,7 @@ import { Outbox } from './outbox.js';
 import { Reassembly } from './parts.js';
 import { Questions } from './questions.js';
 import { recordsIn } from './records.js';
-import { BASE, Routes, fieldsOf, isAddress, namespaceTopic, newAddress } from './routes.js';
+import { BASE, Routes, UNLISTED, fieldsOf, isAddress, namespaceTopic, newAddress } from './routes.js';
 import { Shutdown, closedError } from './shutdown.js';
 
 /**
@@ -35,7 +36,9 @@ const JOINING_MAX = 32;
  * @typedef {RegistryStatus & OutboxStatus} AdapterStatus
  * @typedef {(answer: Message) => void} Reply does nothing for a message that is no question
  * @typedef {object} Namespace
- * @property {(message: Message, reply: Reply) => void} receive
+ * @property {(message: Message, reply: Reply, cutoff?: number) => void} receive only a late
+ *   message has a cutoff
+ * @property {(topic: string) => number} countUnlisted
  * @property {() => Iterable<Socket>} localSockets
  */
 
@@ -71,6 +74,7 @@ export class Hub {
     this.registry = new Registry(this.#registrySettings);
     this.internals = internalsOf(this.registry);
     this.#carrier = { registry: this.registry, ...this.internals };
+    this.internals.session.topics.countUnlisted = this.#countUnlisted.bind(this);
     this.joinWaits = new JoinWaits(this.internals.session, (topics) => this.#announce(topics), joinWaitMs);
 
     const send = this.#transmit.bind(this);
@@ -231,12 +235,19 @@ export class Hub {
     });
 
     this.registry.start();
+    const mayBeAsked = this.routes.patterns.includes('*') || this.internals.join(this.#holder(), UNLISTED).catch(ignore);
     // Answers find this process only after that.
-    await Promise.all([this.join(holder, BASE), this.join(this.#holder(), this.#address)]);
+    await Promise.all([this.join(holder, BASE), this.join(this.#holder(), this.#address), mayBeAsked]);
     if (this.isClosing) return;
 
     this.#outbox.resume();
     if (!this.isClosed) await Promise.race([this.#agreement.exchange(), sleep(AGREEMENT_MS, 0, { ref: false })]);
+  }
+
+  /** @param {string[]} topics */
+  #countUnlisted(topics) {
+    const namespaces = [...this.#namespaces.values()];
+    return topics.map((topic) => namespaces.reduce((sum, namespace) => sum + namespace.countUnlisted(topic), 0));
   }
 
   /** Opens a session with only the address of this server. A successor may have its name by now. */
@@ -301,11 +312,12 @@ export class Hub {
    */
   #transmit(batches, settle) {
     for (const batch of batches) {
-      const { topics, splitTo, content, onReceipt } = batch;
+      const { topics, splitTo, content, until, onReceipt } = batch;
       let fields = fieldsOf(splitTo ?? topics);
       if (!onReceipt) fields += ',"ack":"none"';
       if (splitTo) fields += ',"split":true';
-      const push = new EncodedPush(fields, typeof content === 'string' ? `[${content}]` : Buffer.concat(content));
+      const data = typeof content === 'string' ? `[${content}]` : Buffer.concat(content);
+      const push = new EncodedPush(fields, data, until);
 
       const pushed = this.#carrier.session.isClosed ? Promise.reject(closedError()) : this.#carrier.push(push);
       pushed.then(
@@ -329,34 +341,39 @@ export class Hub {
     const { event, data } = push;
     if (event !== EVENT) return;
 
+    const cutoff = CUTOFFS.get(push);
     if (Array.isArray(data)) {
-      for (const message of data) this.#take(message);
+      for (const message of data) this.#take(cutoff, message);
     } else if (Buffer.isBuffer(data)) {
-      for (const [message, bytes] of recordsIn(data)) this.#take(message, bytes);
+      for (const [message, bytes] of recordsIn(data)) this.#take(cutoff, message, bytes);
     }
   }
 
   /**
+   * @param {number | undefined} cutoff
    * @param {Message} message
    * @param {Buffer} [bytes] of its record
    */
-  #take(message, bytes) {
+  #take(cutoff, message, bytes) {
     try {
-      if (message.kind !== 'part') return this.#dispatch(restore(message, bytes));
+      if (message.kind !== 'part') return this.#dispatch(restore(message, bytes), cutoff);
 
       const whole = this.#reassembly.add(message.data, bytes ?? Buffer.from(message.data[3], 'base64'));
       if (whole && bytes) {
-        for (const record of recordsIn(whole)) this.#take(...record);
+        for (const record of recordsIn(whole)) this.#take(cutoff, ...record);
       } else if (whole) {
-        this.#take(JSON.parse(whole.toString()));
+        this.#take(cutoff, JSON.parse(whole.toString()));
       }
     } catch (error) {
       this.internals.log.error(error);
     }
   }
 
-  /** @param {Message} message */
-  #dispatch(message) {
+  /**
+   * @param {Message} message
+   * @param {number | undefined} cutoff
+   */
+  #dispatch(message, cutoff) {
     const { kind, nsp = '/', joining } = message;
     if (joining) {
       for (const topic of joining.slice(1)) this.routes.detour(topic, [joining[0]]);
@@ -373,7 +390,7 @@ export class Hub {
     }
 
     const namespace = this.#namespaces.get(nsp);
-    if (namespace) namespace.receive(message, reply);
+    if (namespace) namespace.receive(message, reply, cutoff);
     else reply({ kind: 'answer', absent: true });
   }
 

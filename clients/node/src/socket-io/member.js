@@ -1,6 +1,7 @@
 /** Socket in the directory: its user, the topics of its rooms, and pushes and calls for it. */
 import { backlogOf } from './backlog.js';
 import { afterHolds, hold, writesOf } from './hold.js';
+import { JoinTimes } from './join-times.js';
 import { JOIN_WITHIN_MS, roomOf, roomTopic, textOf } from './routes.js';
 
 /**
@@ -23,6 +24,7 @@ const SLOW = 4130;
 const TEMPORARY = [1001, 1012, 1013, 4105];
 
 export class Member {
+  joinTimes = new JoinTimes();
   #hub;
   #socket;
   #backlog;
@@ -98,6 +100,7 @@ export class Member {
 
   /** Notes that the socket connects next. What came early follows the handlers of `connection`. */
   connect() {
+    this.joinTimes.connect();
     for (const resume of this.#early.splice(0)) resume();
 
     const closing = this.#closing;

@@ -17,6 +17,9 @@ const OVERHEAD = 128;
 /** Minimum time between two reports of losses. */
 const REPORT_EVERY_MS = 1000;
 
+/** Most time between the messages of a batch, because they share the cutoff of the newest one. */
+const BATCH_SPAN_MS = 100;
+
 /** Limits of the pushes in flight. Those for a dead receiver stay there for 3 s. */
 const OPEN_MAX = { batches: 8192, bytes: 8 * 2 ** 20 };
 
@@ -29,7 +32,8 @@ const OPEN_MAX = { batches: 8192, bytes: 8 * 2 ** 20 };
  * @property {number} bytes
  * @property {number} messages number of those whose loss nobody else reports
  * @property {number} serial
- * @property {number} since
+ * @property {number} since time of its first message
+ * @property {number} until time of its last message
  * @property {OnReceipt | undefined} onReceipt
  * @property {OutgoingBatch | undefined} next link of the queue
  */
@@ -181,11 +185,14 @@ export class Outbox {
   #enqueue(topics, encoded, bytes, onReceipt) {
     this.#counts.queuedMessages++;
 
+    const now = performance.now();
     const { last } = this.#queue;
-    if (last && !onReceipt && last.bytes + bytes < PART_BYTES && this.#extend(last, topics, encoded)) {
+    const hasRoom = last && last.bytes + bytes < PART_BYTES && now - last.since < BATCH_SPAN_MS;
+    if (hasRoom && !onReceipt && this.#extend(last, topics, encoded)) {
       this.#queue.grow(last, bytes + 1);
       this.#counts.queuedMessageBytes += bytes + 1;
       last.messages++;
+      last.until = now;
       return;
     }
 
@@ -197,7 +204,8 @@ export class Outbox {
       bytes: bytes + OVERHEAD,
       messages: onReceipt ? 0 : 1,
       serial: ++this.#serial,
-      since: performance.now(),
+      since: now,
+      until: now,
       onReceipt,
       next: undefined,
     });

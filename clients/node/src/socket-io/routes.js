@@ -8,6 +8,9 @@ import { EVENT } from './messages.js';
 /** Topic of all servers, and of the main namespace. */
 export const BASE = '$socket.io';
 
+/** Topic of the servers that the cluster asks before it calls a room offline. */
+export const UNLISTED = '$unlisted';
+
 /** Beginning of the topic of a single server. */
 const ADDRESS = `${BASE}@`;
 

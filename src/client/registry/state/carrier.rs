@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 use switchboard_wire::http::EndSessionBody;
 use switchboard_wire::session_stream::{
-    Attach, CarrierFrame, CarrierFrameType, Failure, Hello, ProcessFrame, Renewal,
+    Attach, CarrierFrame, CarrierFrameType, Delivery, Failure, Hello, ProcessFrame, Renewal,
 };
 use tokio::sync::oneshot;
 use tokio_tungstenite::tungstenite::Message;
@@ -17,7 +17,7 @@ use tokio_tungstenite::tungstenite::Message;
 use super::probe::Step;
 use super::session::RETRY_AFTER;
 use super::stream::Stream;
-use super::{FrameId, Moment, State, StreamId};
+use super::{FrameId, Moment, State, StreamId, clock_ms};
 use crate::registry::Closed;
 use crate::registry::failure::AttemptFailure;
 use crate::registry::message::FrameExtras;
@@ -132,6 +132,7 @@ impl State {
 
         let id = self.link.next_id();
         let mut stream = Stream::new(hello, open);
+        stream.observe_clock(stream.hello.clock, self.now);
         stream.send(&ProcessFrame::Attach { id, body }, None);
         self.link.streams.insert(id, stream);
 
@@ -267,6 +268,7 @@ impl State {
             return Ok(());
         };
         let body = frame.body.map_or("{}", RawValue::get);
+        stream.observe_clock(frame.clock, self.now);
 
         if let Some(seq) = frame.seq {
             stream.note_received(seq, self.now);
@@ -278,7 +280,9 @@ impl State {
                         traceparent: frame.traceparent,
                         tracestate: frame.tracestate,
                     };
-                    self.deliver(id, serde_json::from_str(body)?, extras);
+                    let mut delivery: Delivery<'_> = serde_json::from_str(body)?;
+                    delivery.cutoff = stream.passed_cutoff(delivery.cutoff, self.now);
+                    self.deliver(id, delivery, extras);
                 }
                 CarrierFrameType::Query => self.query(id, serde_json::from_str(body)?),
                 _ => self.link.answer(id, &serde_json::Map::new()),
@@ -357,7 +361,8 @@ impl State {
         let id = self.link.next_id();
         if let Some(stream) = self.link.current_mut() {
             let body = self.session.next_request(self.now);
-            stream.send(&ProcessFrame::Sync { id, body }, None);
+            let clock = clock_ms(self.now);
+            stream.send(&ProcessFrame::Sync { id, clock, body }, None);
             self.attachments.sync = SyncState::Sent { id, at: self.now };
         }
     }

@@ -16,7 +16,7 @@ use switchboard_wire::session_stream::{
 use super::mailbox::Queued;
 use super::open_frames::Work;
 use super::recent_writes::{Earlier, WriteKey};
-use super::{FrameId, PROCESS, Receipt, Serial, State};
+use super::{FrameId, PROCESS, Receipt, Serial, State, clock_ms};
 use crate::registry::Closed;
 use crate::registry::message::{Content, FrameExtras};
 
@@ -75,7 +75,8 @@ impl Tally {
 type Receiver = (Option<Serial>, Option<Arc<str>>);
 
 impl State {
-    /// Starts a delivery. Its result follows at once, or when the sockets have taken it.
+    /// Starts a delivery, whose cutoff is a time of the own clock. Its result follows at once, or
+    /// when the sockets have taken it.
     pub(super) fn deliver(&mut self, frame: FrameId, mut body: Delivery<'_>, extras: FrameExtras) {
         let kind = body.kind.unwrap_or(DeliveryKind::Other);
         match kind {
@@ -321,7 +322,7 @@ impl State {
         (receivers, Tally::Broadcast(counts))
     }
 
-    /// Sockets of a broadcast, each under the first of the topics that it has.
+    /// Sockets of a broadcast, each under the first of the topics that it had at the cutoff.
     fn audience(&self, kind: DeliveryKind, body: &Delivery<'_>) -> Vec<Receiver> {
         let topics = &self.session.topics;
         let has_any = |serial, names: &[Cow<'_, str>]| {
@@ -334,8 +335,17 @@ impl State {
                 && !has_any(*serial, &body.except_topics)
         };
 
+        let is_too_new = |serial, topic: Option<&str>| {
+            let began_ms = || match topic {
+                Some(name) => Some(topics.get(serial, name)?.began_ms),
+                None => Some(clock_ms(self.session.socket(serial)?.arrived_at)),
+            };
+            body.cutoff.is_some() && began_ms() > body.cutoff
+        };
+
         if kind == DeliveryKind::All {
             let serials = self.session.serials().into_iter().filter(is_meant);
+            let serials = serials.filter(|serial| !is_too_new(*serial, None));
             return serials.map(|serial| (Some(serial), None)).collect();
         }
 
@@ -348,7 +358,7 @@ impl State {
         let mut audience = Vec::new();
         for name in names.iter().filter_map(|name| topics.name(name)) {
             for serial in topics.subscribers(name, 0).filter(is_meant) {
-                if names.len() == 1 || reached.insert(serial) {
+                if !is_too_new(serial, Some(name)) && (names.len() == 1 || reached.insert(serial)) {
                     audience.push((Some(serial), Some(Arc::clone(name))));
                 }
             }

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::value::to_raw_value;
-use switchboard_wire::session_stream::{Hello, ProcessFrame};
+use switchboard_wire::session_stream::{Hello, ProcessFrame, Receivers};
 
 use super::pushes::EncodedPush;
 use super::stream::Stream;
-use super::{FrameId, StreamId};
+use super::{FrameId, Moment, StreamId, clock_ms};
 
 #[derive(Debug, Default)]
 pub(super) struct Link {
@@ -38,11 +38,17 @@ impl Link {
     }
 
     /// Sends a push, and returns the id of its request.
-    pub(super) fn send_push(&mut self, stream: StreamId, push: &EncodedPush) -> u64 {
+    pub(super) fn send_push(&mut self, stream: StreamId, push: &EncodedPush, began: Moment) -> u64 {
         let id = self.next_id();
+        let is_broadcast = !matches!(push.to, Receivers::User(_) | Receivers::Connection(_));
+        let frame = ProcessFrame::Push {
+            id,
+            began: is_broadcast.then(|| clock_ms(began)),
+            body: &push.body,
+        };
+
         if let Some(stream) = self.streams.get_mut(&stream) {
-            let body = &push.body;
-            stream.send(&ProcessFrame::Push { id, body }, push.binary.as_deref());
+            stream.send(&frame, push.binary.as_deref());
         }
         id
     }

@@ -53,6 +53,11 @@ use session::{Effect, Session};
 /// Time on the clock of leases.
 pub(super) type Moment = Duration;
 
+/// A moment as frames and cutoffs state it.
+fn clock_ms(moment: Moment) -> u64 {
+    u64::try_from(moment.as_millis()).unwrap_or(u64::MAX)
+}
+
 /// Number of a socket in this process, from 1.
 pub(super) type Serial = u64;
 

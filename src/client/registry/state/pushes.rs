@@ -20,7 +20,7 @@ const QUEUE_BYTES_MAX: usize = 32 << 20;
 const OPEN_BYTES_MAX: usize = 8 << 20;
 
 /// Room for the fields of a frame around its body.
-const ENVELOPE_BYTES: usize = 64;
+const ENVELOPE_BYTES: usize = 96;
 
 /// Shortest time between two checks of the deadlines.
 const SWEEP_EVERY: Duration = Duration::from_millis(100);
@@ -68,6 +68,7 @@ impl EncodedPush {
 #[derive(Debug)]
 struct Outgoing {
     push: EncodedPush,
+    began: Moment,
     deadline: Moment,
     /// Whether a stream has closed without its response, so that the push may have arrived.
     was_lost: bool,
@@ -126,6 +127,7 @@ impl State {
         let deadline = self.now + push.within;
         let mut outgoing = Outgoing {
             push,
+            began: self.now,
             deadline,
             was_lost: false,
             caller: Ok(caller),
@@ -176,7 +178,7 @@ impl State {
             if let Some(error) = outgoing.push.excess(hello) {
                 self.refuse_push(outgoing, error);
             } else {
-                let id = self.link.send_push(stream, &outgoing.push);
+                let id = self.link.send_push(stream, &outgoing.push, outgoing.began);
                 self.pushes.open_bytes += outgoing.push.bytes();
                 self.pushes.open.insert(id, outgoing);
             }

@@ -150,7 +150,9 @@ impl State {
             let serial = session.find(id)?;
             let is_new = |name: &&String| session.topics.get(serial, name).is_none();
             let added = topics.iter().filter(is_new).cloned().collect();
-            let tickets = topics.iter().map(|name| session.join(serial, name));
+            let tickets = topics
+                .iter()
+                .map(|name| session.join(serial, name, self.now));
             Some(Claims {
                 serial,
                 tickets: tickets.collect::<Option<_>>()?,

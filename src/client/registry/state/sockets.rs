@@ -121,7 +121,9 @@ impl State {
         }
 
         self.open_mailbox(serial)?;
-        self.session.join(serial, topic).ok_or(JoinError::Left)
+        self.session
+            .join(serial, topic, self.now)
+            .ok_or(JoinError::Left)
     }
 
     pub(crate) fn poll_join(

@@ -3,11 +3,12 @@
 use std::task::Waker;
 use std::time::Duration;
 
+use switchboard_wire::cutoff::RemoteClock;
 use switchboard_wire::session_stream::{ARRAY_BYTES_MAX, Hello, ProcessFrame, join_binary};
 use tokio::sync::oneshot;
 use tokio_tungstenite::tungstenite::Message;
 
-use super::Moment;
+use super::{Moment, clock_ms};
 
 /// Wait for a result, which makes an `ack` needless. The carrier allows 100 ms.
 const ACK_AFTER: Duration = Duration::from_millis(50);
@@ -18,6 +19,7 @@ pub(super) struct Stream {
     /// Whether the carrier has asked the process to attach elsewhere.
     pub(super) is_leaving: bool,
     pub(super) is_silent: bool,
+    carrier_clock: RemoteClock,
     received: u64,
     acknowledged: u64,
     ack_at: Option<Moment>,
@@ -36,6 +38,7 @@ impl Stream {
             hello,
             is_leaving: false,
             is_silent: false,
+            carrier_clock: RemoteClock::default(),
             received: 0,
             acknowledged: 0,
             ack_at: None,
@@ -90,6 +93,19 @@ impl Stream {
         if let Some(writer) = self.writer.take() {
             writer.wake();
         }
+    }
+
+    /// Takes the reading of the carrier's clock in a frame that has just arrived.
+    pub(super) fn observe_clock(&mut self, reading: Option<u64>, now: Moment) {
+        if let Some(remote_ms) = reading {
+            self.carrier_clock.observe(remote_ms, clock_ms(now));
+        }
+    }
+
+    /// Converts the cutoff of a broadcast to the own clock. `None` unless the broadcast is late.
+    pub(super) fn passed_cutoff(&self, cutoff: Option<u64>, now: Moment) -> Option<u64> {
+        let local_ms = self.carrier_clock.local(cutoff?)?;
+        (local_ms < clock_ms(now)).then_some(local_ms)
     }
 
     pub(super) fn note_received(&mut self, seq: u64, now: Moment) {

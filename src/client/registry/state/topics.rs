@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use switchboard_wire::session_stream::Operation;
 
-use super::Serial;
+use super::{Moment, Serial, clock_ms};
 
 /// State of a topic or a member in the directory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub(crate) type Ticket = Arc<OnceLock<String>>;
 #[derive(Debug, Default)]
 pub(super) struct Subscription {
     pub(super) ticket: Ticket,
+    /// Time of the first request for it.
+    pub(super) began_ms: u64,
     /// Requests for it that have not failed.
     pub(super) claims: u32,
     /// Whether the application was told of it before the directory had the topic.
@@ -113,10 +115,14 @@ impl Topics {
     }
 
     /// Adds a subscriber, and returns the shared copy of the name.
-    pub(super) fn add(&mut self, serial: Serial, name: &str) -> Arc<str> {
+    pub(super) fn add(&mut self, serial: Serial, name: &str, now: Moment) -> Arc<str> {
         let name = self.name(name).cloned().unwrap_or_else(|| name.into());
         let topic = self.topics.entry(Arc::clone(&name)).or_default();
-        topic.subscribers.insert(serial, Subscription::default());
+        let subscription = Subscription {
+            began_ms: clock_ms(now),
+            ..Subscription::default()
+        };
+        topic.subscribers.insert(serial, subscription);
 
         self.note_change(&name);
         name

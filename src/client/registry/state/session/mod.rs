@@ -43,7 +43,7 @@ pub(super) struct Socket {
     is_granted: bool,
     /// Whether the application may have confirmed the connection to its client.
     is_served: bool,
-    arrived_at: Moment,
+    pub(super) arrived_at: Moment,
 }
 
 /// Change of a socket that no request has carried yet.

@@ -14,10 +14,10 @@ const SCAN_STEPS_MAX: usize = 5000;
 
 impl Session {
     /// Subscribes an open socket, or adds a claim to its subscription.
-    pub(crate) fn join(&mut self, serial: Serial, name: &str) -> Option<Ticket> {
+    pub(crate) fn join(&mut self, serial: Serial, name: &str, now: Moment) -> Option<Ticket> {
         let socket = self.sockets.get_mut(&serial)?;
         if self.topics.get(serial, name).is_none() {
-            let name = self.topics.add(serial, name);
+            let name = self.topics.add(serial, name, now);
             socket.topics.push(Arc::clone(&name));
             self.update_member(serial, &name);
         }
