@@ -20,7 +20,7 @@ type MemberRule struct {
 	Name   string   `json:"name,omitempty"`
 	Topics []string `json:"topics,omitempty"`
 	// Grace is the time for which a user stays a member without a subscribed connection: [NoGrace],
-	// or up to 5 minutes. Zero selects the default of 1.5 s.
+	// or up to 5 minutes. Zero keeps that of an existing rule, and is 1.5 s for a new one.
 	Grace time.Duration `json:"-"`
 
 	_ namedFields
@@ -93,7 +93,7 @@ type UserTopic struct {
 	_ namedFields
 }
 
-// SetMemberRule replaces the whole rule with this name, and returns it with its grace period.
+// SetMemberRule creates or changes the rule with this name, and returns it with its grace period.
 func (s *Service) SetMemberRule(ctx context.Context, rule MemberRule) (MemberRule, error) {
 	if failure := checkName("Name", rule.Name, nameBytesMax); failure != nil {
 		return MemberRule{}, failure

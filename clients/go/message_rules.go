@@ -10,7 +10,7 @@ import (
 )
 
 // MessageRule has patterns, at least one in all, and limits for each topic or user. In
-// [Service.SetMessageRule], a zero limit selects the default.
+// [Service.SetMessageRule], an existing rule keeps its value for a zero limit or an empty list.
 type MessageRule struct {
 	Name   string   `json:"name,omitempty"`
 	Topics []string `json:"topics,omitempty"`
@@ -36,7 +36,7 @@ func (b ruleBody) rule() MessageRule {
 	return b.MessageRule
 }
 
-// SetMessageRule replaces the whole rule with this name, and returns it with all its limits.
+// SetMessageRule creates or changes the rule with this name, and returns it with all its limits.
 func (s *Service) SetMessageRule(ctx context.Context, rule MessageRule) (MessageRule, error) {
 	if failure := checkName("Name", rule.Name, nameBytesMax); failure != nil {
 		return MessageRule{}, failure

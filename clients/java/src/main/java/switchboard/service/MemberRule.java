@@ -9,7 +9,8 @@ import java.util.Objects;
 /**
  * Patterns of the topics whose members the directory tracks. Immutable: each option returns a copy.
  *
- * @param grace time for which a user stays a member without a subscription; null means 1.5 s
+ * @param grace time for which a user stays a member without a subscription; null keeps that of an
+ *     existing rule, and is 1.5 s for a new one
  */
 public record MemberRule(String name, List<String> topics, Duration grace) {
     private static final long GRACE_MS_MAX = 300_000;
@@ -20,7 +21,7 @@ public record MemberRule(String name, List<String> topics, Duration grace) {
         topics = List.copyOf(topics);
     }
 
-    /** Rule with the default grace period. It still needs a pattern. */
+    /** Rule that names no grace period. It still needs a pattern. */
     public static MemberRule named(String name) {
         return new MemberRule(name, List.of(), null);
     }

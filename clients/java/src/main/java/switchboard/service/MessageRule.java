@@ -7,8 +7,8 @@ import java.util.List;
 import java.util.Objects;
 
 /**
- * Patterns of the topics and users whose messages are stored, and the limits for each of them. A
- * limit of null selects the default. Immutable: each option returns a copy.
+ * Patterns of the topics and users whose messages are stored, and the limits for each of them. An
+ * existing rule keeps its value for a limit of null. Immutable: each option returns a copy.
  *
  * @param count maximum number of messages; default 1,000
  * @param age maximum age of a message, rounded up to seconds; default 1 day
@@ -22,7 +22,7 @@ public record MessageRule(String name, List<String> topics, List<String> users, 
         users = List.copyOf(users);
     }
 
-    /** Rule with the default limits. It still needs a pattern. */
+    /** Rule that names no limit. It still needs a pattern. */
     public static MessageRule named(String name) {
         return new MessageRule(name, List.of(), List.of(), null, null, null);
     }

@@ -261,7 +261,7 @@ public final class Service implements Sender, AutoCloseable {
         return bans(freshness.with("user", user), new ArrayList<>()).thenApply(bans -> bans.stream().findFirst());
     }
 
-    /** Replaces the whole rule with this name, and returns the rule with all its limits. */
+    /** Creates or changes the rule with this name, and returns the rule with all its limits. */
     public CompletableFuture<MessageRule> setMessageRule(MessageRule rule) {
         return change("PUT", "/v1/message-rules/" + Names.segment(rule.name()), rule.body(), 0, MessageRule::of);
     }
@@ -277,7 +277,7 @@ public final class Service implements Sender, AutoCloseable {
                 body -> Json.list(Json.required(body, "rules"), MessageRule::of));
     }
 
-    /** Replaces the whole rule with this name, and returns the rule with its grace period. */
+    /** Creates or changes the rule with this name, and returns the rule with its grace period. */
     public CompletableFuture<MemberRule> setMemberRule(MemberRule rule) {
         return change("PUT", "/v1/member-rules/" + Names.segment(rule.name()), rule.body(), REPORTS_MS, MemberRule::of);
     }
