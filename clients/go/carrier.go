@@ -273,7 +273,7 @@ func (r *Registry) attach(s *stream, within time.Duration) (failure *Error) {
 	sent := time.Now()
 	isAnswered := false
 	// The reader adopts the stream, because the next frame may belong to the new session.
-	s.request("attach", r.attachRequest(s), nil, func(raw response) {
+	s.request(outgoing{kind: "attach", body: r.attachRequest(s)}, func(raw response) {
 		var answer syncResponse
 		answer, failure = renewalOf(raw)
 		if failure == nil {

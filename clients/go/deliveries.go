@@ -41,6 +41,8 @@ type delivery struct {
 	Session     string   `json:"session"`
 	Devices     []string `json:"devices"`
 	Except      []string `json:"except"`
+	// Cutoff is the time after which a new client does not get a broadcast, by the carrier's clock.
+	Cutoff *uint64 `json:"cutoff"`
 
 	// A call has the field Connection of a release, too.
 	release
@@ -149,7 +151,8 @@ func (r *Registry) broadcast(d *delivery, from responder) {
 
 	var counts writeCounts
 	var targets []target
-	r.eachReceiver(d, func(one target) {
+	cutoffMs := from.stream.clock.pastCutoff(d.Cutoff, clockNow())
+	r.eachReceiver(d, cutoffMs, func(one target) {
 		switch {
 		case len(d.Devices) > 0 && !contains(d.Devices, one.registration.options.Device):
 		case excepted[one.registration]:
@@ -175,11 +178,14 @@ func (r *Registry) broadcast(d *delivery, from responder) {
 	})
 }
 
-// eachReceiver visits each receiver of a broadcast once, under the first topic that it has.
-func (r *Registry) eachReceiver(d *delivery, visit func(target)) {
+// eachReceiver visits each receiver of a broadcast once, under the first topic that it had at the
+// local time cutoffMs.
+func (r *Registry) eachReceiver(d *delivery, cutoffMs uint64, visit func(target)) {
 	if d.All {
 		for _, reg := range r.registrations {
-			visit(target{reg, &d.Message})
+			if cutoffMs == noCutoff || clockAt(reg.arrived) <= cutoffMs {
+				visit(target{reg, &d.Message})
+			}
 		}
 		return
 	}
@@ -189,6 +195,9 @@ func (r *Registry) eachReceiver(d *delivery, visit func(target)) {
 		message := d.Message
 		message.Topic = name
 		for m := range r.topics.members(name) {
+			if m.beganMs > cutoffMs {
+				continue
+			}
 			if !seen[m.registration] {
 				visit(target{m.registration, &message})
 			}
@@ -205,7 +214,7 @@ func (r *Registry) tellMissed(notice *delivery) {
 		affected[r.find(id)] = true
 	}
 	delete(affected, nil)
-	r.eachReceiver(notice, func(one target) {
+	r.eachReceiver(notice, noCutoff, func(one target) {
 		affected[one.registration] = true
 	})
 

@@ -16,12 +16,13 @@ const envelopeBytesMax = 128
 
 // hello is the first frame of a carrier.
 type hello struct {
-	Type          string `json:"type"`
-	Gateway       string `json:"gateway"`
-	HeartbeatMs   int64  `json:"heartbeat_ms"`
-	FrameBytesMax int    `json:"frame_bytes_max"`
-	PushesMax     int    `json:"pushes_max"`
-	PushBytesMax  int    `json:"push_bytes_max"`
+	Type          string  `json:"type"`
+	Gateway       string  `json:"gateway"`
+	HeartbeatMs   int64   `json:"heartbeat_ms"`
+	FrameBytesMax int     `json:"frame_bytes_max"`
+	PushesMax     int     `json:"pushes_max"`
+	PushBytesMax  int     `json:"push_bytes_max"`
+	Clock         *uint64 `json:"clock"`
 }
 
 func (h hello) isValid() bool {
@@ -35,6 +36,7 @@ type incoming struct {
 	Re     uint64          `json:"re"`
 	Status int             `json:"status"`
 	Body   json.RawMessage `json:"body"`
+	Clock  *uint64         `json:"clock"`
 	Trace
 	// payload is that of a binary frame, and nil in a text frame.
 	payload []byte
@@ -63,6 +65,8 @@ type outgoing struct {
 	// number is the value of the field numberName: id, re or seq.
 	numberName string
 	number     uint64
+	// beganMs is the time at which the application asked for a broadcast, and nil in other frames.
+	beganMs *uint64
 	// body is nil, a json.RawMessage from marshal, or a value that marshal accepts.
 	body any
 	// payload makes the frame a binary one, unless it is nil.
@@ -78,6 +82,7 @@ func (f outgoing) encode(frameBytesMax int) (messageType int, message []byte) {
 	message = make([]byte, 4, envelopeBytesMax+len(body)+len(f.payload))
 	message = append(message, `{"type":"`+f.kind+`","`+f.numberName+`":`...)
 	message = strconv.AppendUint(message, f.number, 10)
+	message = f.appendTimes(message)
 	if body != nil {
 		message = append(append(message, `,"body":`...), body...)
 	}
@@ -88,6 +93,17 @@ func (f outgoing) encode(frameBytesMax int) (messageType int, message []byte) {
 	}
 	binary.BigEndian.PutUint32(message, uint32(len(message)-4))
 	return websocket.BinaryMessage, append(message, f.payload...)
+}
+
+// appendTimes adds the fields from which the carrier derives the cutoffs of broadcasts.
+func (f outgoing) appendTimes(message []byte) []byte {
+	if f.kind == "sync" {
+		message = strconv.AppendUint(append(message, `,"clock":`...), clockNow(), 10)
+	}
+	if f.beganMs != nil {
+		message = strconv.AppendUint(append(message, `,"began":`...), *f.beganMs, 10)
+	}
+	return message
 }
 
 func (f outgoing) encodeBody(bytesMax int) []byte {

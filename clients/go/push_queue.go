@@ -35,6 +35,8 @@ type PendingPush struct {
 	number   uint64
 	to       Receiver
 	body     json.RawMessage
+	// beganMs is the time of StartPush for all attempts, and nil for a push without a cutoff.
+	beganMs *uint64
 	// payload is nil for JSON data. payloadBytes counts as the cluster does.
 	payload      []byte
 	payloadBytes int
@@ -65,6 +67,10 @@ func (r *Registry) StartPush(to Receiver, push Push) *PendingPush {
 	// The notice of a loss needs the list later, when the application may have changed it.
 	to.topics = append([]string(nil), to.topics...)
 	p := &PendingPush{registry: r, to: to, tried: attemptsOf(push), done: make(chan struct{})}
+	if to.hasCutoff() {
+		nowMs := clockNow()
+		p.beganMs = &nowMs
+	}
 	failure := firstError(to.check(), p.encode(to, push))
 
 	r.mu.Lock()
@@ -172,7 +178,8 @@ func (r *Registry) sendPushes() {
 		q.open++
 		q.openBytes += p.frameBytes
 		q.openOn = s
-		s.request("push", p.body, p.payload, func(answer response) {
+		frame := outgoing{kind: "push", beganMs: p.beganMs, body: p.body, payload: p.payload}
+		s.request(frame, func(answer response) {
 			q.open--
 			q.openBytes -= p.frameBytes
 			p.answered(answer)

@@ -49,6 +49,9 @@ func (r Receiver) check() *Error {
 	return errorf(CodeBadRequest, "receiver: missing")
 }
 
+// hasCutoff reports whether a push leaves out the receivers that come after its start.
+func (r Receiver) hasCutoff() bool { return r.kind != "user" && r.kind != "connection" }
+
 // path is that of the user, connection, topic or session in the HTTP API.
 func (r Receiver) path() string { return "/v1/" + r.kind + "s/" + segment(r.name) }
 

@@ -187,7 +187,7 @@ func (r *Registry) sync() {
 	open := &openSync{syncRequest: r.nextRequest(), sent: time.Now()}
 	open.overdue = r.after(r.settings.Lease/4, r.findCarrier)
 	s.open = open
-	carrier.request("sync", open.syncRequest, nil, func(answer response) {
+	carrier.request(outgoing{kind: "sync", body: open.syncRequest}, func(answer response) {
 		if s.open == open {
 			s.dropOpenSync()
 			r.syncAnswered(open, answer)
@@ -526,7 +526,7 @@ func (r *Registry) endSession(ctx context.Context) error {
 		}
 
 		tried = r.carrier.current
-		tried.request("end", map[string]bool{"fenced": true}, nil, func(answer response) {
+		tried.request(outgoing{kind: "end", body: map[string]bool{"fenced": true}}, func(answer response) {
 			if answer.status == 204 || answer.status == 410 {
 				ended = true
 				r.cancel()

@@ -35,6 +35,7 @@ type stream struct {
 	route    *route
 	socket   *websocket.Conn
 	hello    hello
+	clock    remoteClock
 	// attachment is the number of its attach, and 0 before that.
 	attachment uint64
 	// wakeWriter has room for one signal, and is closed with the stream.
@@ -123,6 +124,8 @@ func (s *stream) readHello(deadline time.Time) error {
 	if !s.hello.isValid() {
 		return errors.New("another first frame")
 	}
+
+	s.clock.observe(s.hello.Clock, clockNow())
 	return s.socket.SetReadDeadline(time.Time{})
 }
 
@@ -163,10 +166,13 @@ func (s *stream) scheduleTick() {
 }
 
 // request sends a request on an open stream. answered runs once, under the lock.
-func (s *stream) request(kind string, body any, payload []byte, answered func(response)) {
+func (s *stream) request(frame outgoing, answered func(response)) {
 	s.lastID++
 	s.requests[s.lastID] = answered
-	s.send(outgoing{kind: kind, numberName: "id", number: s.lastID, body: body, payload: payload})
+
+	frame.numberName = "id"
+	frame.number = s.lastID
+	s.send(frame)
 }
 
 // send never blocks. The credit of the carrier and the limit of open pushes bound its queue.
@@ -218,8 +224,10 @@ func (s *stream) read() {
 			return
 		}
 
+		arrivalMs := clockNow()
 		task := taskOf(frame)
 		mu.Lock()
+		s.clock.observe(frame.Clock, arrivalMs)
 		s.handle(frame, task)
 		mu.Unlock()
 	}

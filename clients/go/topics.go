@@ -39,6 +39,8 @@ const (
 type membership struct {
 	registration *Registration
 	topic        *topic
+	// beganMs is the time of the first request for the membership, by clockNow.
+	beganMs uint64
 	// join is that of the application, and nil if only a service has subscribed the socket.
 	join *PendingJoin
 	// requests counts the requests of services that wait for the confirmation.
@@ -148,7 +150,7 @@ func (reg *Registration) subscribe(name string) *membership {
 	if reg.memberships == nil {
 		reg.memberships = map[string]*membership{}
 	}
-	m := &membership{registration: reg, topic: t}
+	m := &membership{registration: reg, topic: t, beganMs: clockNow()}
 	reg.memberships[name] = m
 	t.members[m] = struct{}{}
 	r.membersChanged(t)
