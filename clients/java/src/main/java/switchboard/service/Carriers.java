@@ -45,7 +45,7 @@ final class Carriers implements SessionStream.Listener {
         /** A stream has become the current one. {@code sentAt} is the time of its request. */
         void attached(JsonNode response, long sentAt);
 
-        CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, int bytesMax);
+        CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, RemoteClock clock, int bytesMax);
 
         void closed(SessionStream stream, int code, String reason);
 
@@ -291,8 +291,9 @@ final class Carriers implements SessionStream.Listener {
     }
 
     @Override
-    public CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, int bytesMax) {
-        return owner.handleRequest(frame, payload, bytesMax);
+    public CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, RemoteClock clock,
+            int bytesMax) {
+        return owner.handleRequest(frame, payload, clock, bytesMax);
     }
 
     @Override

@@ -44,12 +44,12 @@ final class Deliveries {
         this.messages = new SerialQueue(sockets::report);
     }
 
-    /** {@code payload} is that of a binary frame, or null. */
-    CompletableFuture<ObjectNode> deliver(JsonNode body, byte[] payload, Trace trace, int bytesMax) {
+    /** {@code payload} is that of a binary frame, or null. {@code clock} is that of its stream. */
+    CompletableFuture<ObjectNode> deliver(JsonNode body, byte[] payload, Trace trace, RemoteClock clock, int bytesMax) {
         Message message = messageOf(body, payload, trace);
         return switch (body.path("kind").asText()) {
             case "connections" -> push(body, message, Writes.Context.of(body, message), bytesMax);
-            case "topic", "topics", "all" -> broadcast(body, message, Writes.Context.of(body, message));
+            case "topic", "topics", "all" -> broadcast(body, message, Writes.Context.of(body, message), clock);
             case "session" -> toProcess(body, message, Writes.Context.of(body, message));
             case "release" -> {
                 sockets.release(body);
@@ -112,8 +112,9 @@ final class Deliveries {
         });
     }
 
-    private CompletableFuture<ObjectNode> broadcast(JsonNode body, Message message, Writes.Context context) {
-        Map<Registration, Message> receivers = receivers(body, message);
+    private CompletableFuture<ObjectNode> broadcast(JsonNode body, Message message, Writes.Context context,
+            RemoteClock clock) {
+        Map<Registration, Message> receivers = receivers(body, message, clock.local(body.path("cutoff")));
         Set<String> devices = new HashSet<>(Json.texts(body.path("devices")));
         if (!devices.isEmpty()) {
             receivers.keySet().removeIf(socket -> !devices.contains(socket.device()));
@@ -128,18 +129,27 @@ final class Deliveries {
         return collect(body, context, started).thenApply(receipts -> tally(receipts).put("excepted", excepted));
     }
 
-    /** Each receiver once, with the message under the first topic that it has. */
-    private Map<Registration, Message> receivers(JsonNode body, Message message) {
+    /** Each receiver once, with the message under the first topic that it had at the cutoff. */
+    private Map<Registration, Message> receivers(JsonNode body, Message message, long cutoff) {
+        boolean isOnTime = Threads.now() <= cutoff;
         Map<Registration, Message> receivers = new LinkedHashMap<>();
         if (body.path("all").asBoolean()) {
-            sockets.all().forEach(socket -> receivers.put(socket, message));
+            for (Registration socket : sockets.all()) {
+                if (isOnTime || socket.arrivedAt <= cutoff) {
+                    receivers.put(socket, message);
+                }
+            }
         }
 
         List<String> names =
                 body.hasNonNull("topic") ? List.of(body.get("topic").asText()) : Json.texts(body.path("topics"));
         for (String topic : names) {
             Message copy = message.under(topic);
-            topics.members(topic).values().forEach(socket -> receivers.putIfAbsent(socket, copy));
+            for (Registration socket : topics.members(topic).values()) {
+                if (isOnTime || socket.subscriptions.get(topic).beganAt <= cutoff) {
+                    receivers.putIfAbsent(socket, copy);
+                }
+            }
         }
         return receivers;
     }

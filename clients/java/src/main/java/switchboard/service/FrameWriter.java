@@ -14,7 +14,12 @@ final class FrameWriter {
     /** Size of the waiting frames at which the carrier counts as stuck. */
     private static final long BYTES_MAX = 64 << 20;
 
-    private record Frame(String json, byte[] payload) {
+    private record Frame(String json, byte[] payload, boolean needsClock) {
+        /** The clock is read at the write, because the frame may have waited in its queue. */
+        String text() {
+            return needsClock ? json.substring(0, json.length() - 1) + ",\"clock\":" + Threads.uptime() + "}" : json;
+        }
+
         long size() {
             return json.length() + (payload == null ? 0L : payload.length);
         }
@@ -36,11 +41,16 @@ final class FrameWriter {
     }
 
     void send(String json) {
-        add(urgent, new Frame(json, null));
+        add(urgent, new Frame(json, null, false));
+    }
+
+    /** Sends a frame with the field {@code clock}, by which the carrier converts {@code began}. */
+    void sendWithClock(String json) {
+        add(urgent, new Frame(json, null, true));
     }
 
     void sendPush(String json, byte[] payload) {
-        add(pushes, new Frame(json, payload));
+        add(pushes, new Frame(json, payload, false));
     }
 
     void abort() {
@@ -71,8 +81,8 @@ final class FrameWriter {
 
         bytes -= frame.size();
         CompletableFuture<WebSocket> written = frame.payload == null
-                ? socket.sendText(frame.json, true)
-                : socket.sendBinary(Frames.binary(frame.json, frame.payload), true);
+                ? socket.sendText(frame.text(), true)
+                : socket.sendBinary(Frames.binary(frame.text(), frame.payload), true);
         written.whenComplete((same, error) -> {
             if (error == null) {
                 reactor.execute(this::write);

@@ -26,6 +26,8 @@ final class Outbox {
     static final class Outgoing {
         final CompletableFuture<PushResult> result = new CompletableFuture<>();
         private final Receiver receiver;
+        /** Time of the application's request for all attempts, or null without a cutoff. */
+        private final Long began;
         private final String key;
         private final String body;
         private final byte[] payload;
@@ -38,6 +40,7 @@ final class Outbox {
 
         Outgoing(Receiver receiver, Push push, Cluster cluster) {
             this.receiver = receiver;
+            began = receiver.hasCutoff() ? Threads.uptime() : null;
             key = push.keyOrRandom();
             body = Json.write(push.fields().<ObjectNode>setAll(receiver.field).put("idempotency_key", key));
             payload = push.bytes;
@@ -109,7 +112,7 @@ final class Outbox {
             } else {
                 open.add(push);
                 openBytes += push.bytes;
-                stream.push(push.body, push.payload, (status, body) -> settle(push, status, body));
+                stream.push(push.began, push.body, push.payload, (status, body) -> settle(push, status, body));
             }
         }
     }

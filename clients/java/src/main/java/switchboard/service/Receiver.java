@@ -46,6 +46,11 @@ public final class Receiver {
         return new Receiver("/v1/broadcast", Json.object().put("all", true));
     }
 
+    /** Whether a push leaves out the receivers that come after its start. */
+    boolean hasCutoff() {
+        return !field.has("user") && !field.has("connection");
+    }
+
     private static Receiver named(String kind, String name) {
         return new Receiver("/v1/" + kind + "s/" + Names.segment(name) + "/push", Json.object().put(kind, name));
     }

@@ -237,7 +237,7 @@ final class Session implements Carriers.Owner {
         long sentAt = Threads.now();
         syncing = stream;
         lateSync.expect(leaseMs / 4, carriers::seek);
-        stream.request("sync", body, (status, response) -> {
+        stream.sync(body, (status, response) -> {
             // After a change of the carrier, the new stream repeats the batch and gets its results.
             if (syncing == stream) {
                 syncing = null;
@@ -346,18 +346,20 @@ final class Session implements Carriers.Owner {
     }
 
     @Override
-    public CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, int bytesMax) {
+    public CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, RemoteClock clock,
+            int bytesMax) {
         JsonNode body = frame.path("body");
         return switch (frame.path("type").asText()) {
-            case "deliver" -> deliver(body, payload, Trace.of(frame), bytesMax);
+            case "deliver" -> deliver(body, payload, Trace.of(frame), clock, bytesMax);
             case "query" -> queries.answer(body, bytesMax);
             default -> CompletableFuture.completedFuture(Json.object());
         };
     }
 
-    private CompletableFuture<ObjectNode> deliver(JsonNode body, byte[] payload, Trace trace, int bytesMax) {
+    private CompletableFuture<ObjectNode> deliver(JsonNode body, byte[] payload, Trace trace, RemoteClock clock,
+            int bytesMax) {
         boolean isCall = body.path("kind").asText().equals("call");
-        return isCall ? calls.pass(body, trace, bytesMax) : deliveries.deliver(body, payload, trace, bytesMax);
+        return isCall ? calls.pass(body, trace, bytesMax) : deliveries.deliver(body, payload, trace, clock, bytesMax);
     }
 
     @Override

@@ -32,7 +32,7 @@ final class SessionStream {
         void helloReceived(SessionStream stream);
 
         /** Result of a delivery or a query. The stream cancels it if the sender gives up. */
-        CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, int bytesMax);
+        CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, RemoteClock clock, int bytesMax);
 
         /** The carrier has asked for a move, or is silent. */
         void needsReplacement(SessionStream stream);
@@ -57,6 +57,7 @@ final class SessionStream {
     private final Log log;
     private final Listener listener;
     private final Frames frames = new Frames(new Events());
+    private final RemoteClock clock = new RemoteClock();
     private final Reactor.Timer silence;
     private final Reactor.Timer ack;
     private final Map<Long, Responder> requests = new HashMap<>();
@@ -129,16 +130,22 @@ final class SessionStream {
     }
 
     void request(String type, JsonNode body, Responder responder) {
-        writer.send(envelope(type, Json.write(body), responder));
+        writer.send(envelope(type, null, Json.write(body), responder));
     }
 
-    void push(String body, byte[] payload, Responder responder) {
-        writer.sendPush(envelope("push", body, responder), payload);
+    void sync(JsonNode body, Responder responder) {
+        writer.sendWithClock(envelope("sync", null, Json.write(body), responder));
     }
 
-    private String envelope(String type, String body, Responder responder) {
+    /** {@code began} is a time of {@link Threads#uptime}, or null. */
+    void push(Long began, String body, byte[] payload, Responder responder) {
+        writer.sendPush(envelope("push", began, body, responder), payload);
+    }
+
+    private String envelope(String type, Long began, String body, Responder responder) {
         requests.put(++requestId, responder);
-        return "{\"type\":\"" + type + "\",\"id\":" + requestId + ",\"body\":" + body + "}";
+        String beganField = began == null ? "" : ",\"began\":" + began;
+        return "{\"type\":\"" + type + "\",\"id\":" + requestId + beganField + ",\"body\":" + body + "}";
     }
 
     void close(int code, String reason) {
@@ -216,7 +223,7 @@ final class SessionStream {
         }
 
         CompletableFuture<ObjectNode> result =
-                listener.handleRequest(frame, payload, limits.frameBytesMax - ENVELOPE_BYTES);
+                listener.handleRequest(frame, payload, clock, limits.frameBytesMax - ENVELOPE_BYTES);
         unanswered.put(seq, result);
         result.whenComplete((answer, cancellation) -> {
             unanswered.remove(seq);
@@ -259,8 +266,10 @@ final class SessionStream {
 
         @Override
         public void received(JsonNode frame, byte[] payload) {
+            long arrivedAt = frames.heardAt();
             reactor.execute(() -> {
                 if (!isClosed) {
+                    clock.observe(frame.path("clock"), arrivedAt);
                     handle(frame, payload);
                 }
             });

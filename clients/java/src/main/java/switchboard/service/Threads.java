@@ -24,6 +24,8 @@ final class Threads {
     /** Time without the start of a waiting task after which the pool counts as blocked. */
     private static final long BLOCKED_MS = 20;
 
+    private static final long LOADED_AT = now();
+
     private static final ScheduledThreadPoolExecutor TIMER = scheduler("switchboard-timer");
     private static final ThreadPoolExecutor POOL = new ThreadPoolExecutor(
             POOL_MIN, POOL_MAX, IDLE_SECONDS, TimeUnit.SECONDS, new LinkedBlockingQueue<>(),
@@ -40,6 +42,11 @@ final class Threads {
     /** Monotonic time in milliseconds. */
     static long now() {
         return Math.floorDiv(System.nanoTime(), 1_000_000);
+    }
+
+    /** Monotonic time in milliseconds for a carrier. Unlike {@link #now}, it is never negative. */
+    static long uptime() {
+        return now() - LOADED_AT;
     }
 
     static ScheduledThreadPoolExecutor scheduler(String name) {

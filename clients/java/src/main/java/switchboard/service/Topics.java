@@ -16,6 +16,8 @@ import java.util.concurrent.CompletableFuture;
 final class Topics {
     /** Membership of one socket in one topic. */
     static final class Subscription {
+        /** Time of the first request for it. */
+        final long beganAt = Threads.now();
         /** Whether the application has asked for it, and not only a service. */
         boolean isJoined;
         /** Whether somebody has been told that it holds. */
