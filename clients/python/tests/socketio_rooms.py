@@ -97,17 +97,14 @@ class AsyncRoomsTest(ManagerTest):
         await browser.close()
         await self.pushes_end_as(str(browser.sid), "offline")
 
-    async def test_a_socket_with_a_topic_and_its_untargeted_rooms_counts_once(self) -> None:
-        app = self.app()
-        name = unique("user")
-        number = secrets.randbits(48)
-        subscriber = await self.user(app, name)
-        other = await self.browser(app.port)
-        for browser, room in (subscriber, number), (other, number), (other, str(number)):
+    async def test_the_first_join_of_a_targeted_room_makes_no_push_to_it_fail(self) -> None:
+        app = self.app(targeted=["t:*"])
+        browser = await self.browser(app.port)
+        for _ in range(30):
+            room = unique("t:room")
+            pushed = asyncio.create_task(self.service.push_to_topic(room, 1, **PATIENT))
             await app.run(app.sio.enter_room, browser.sid, room)
-
-        await self.becomes(lambda: self.service.subscribe(name, [str(number)]), 1, lambda done: done.connections)
-        await self.becomes(lambda: self.service.topic(str(number)), 2, lambda topic: topic.connections)
+            self.assertNotEqual((await pushed).outcome, "refused")
 
     async def test_a_server_that_targets_all_rooms_is_not_asked_for_unlisted_ones(self) -> None:
         app = self.app(targeted=["*"])

@@ -21,7 +21,8 @@ MEMBERS_BYTES = 2 << 20
 async def answer(session: Session, query: Json) -> Json:
     match query.get("query"):
         case "counts":
-            return {"counts": [session.topics.count(topic) for topic in query["topics"]]}
+            count = session.topics.count_unlisted if query.get("unlisted") else session.topics.count
+            return {"counts": [count(topic) for topic in query["topics"]]}
         case "members":
             if query.get("known") == session.topics.version(query["topic"]):
                 await session.topics.next_change(query["topic"], (query.get("timeout_ms") or 0) / 1000)

@@ -65,10 +65,10 @@ class Topics:
         return list(room.members.values()) if room else []
 
     def count(self, topic: str) -> int:
-        """Number of the sockets that have a topic, as a subscription or as an unlisted room."""
-        if self.find_unlisted and (unlisted := self.find_unlisted(topic)):
-            return len(unlisted | {one._client for one in self.members(topic) if not one._is_hidden})
         return self.rooms[topic].sockets if topic in self.rooms else 0
+
+    def count_unlisted(self, topic: str) -> int:
+        return len(self.find_unlisted(topic)) if self.find_unlisted else 0
 
     def version(self, topic: str) -> int:
         return self.rooms[topic].version if topic in self.rooms else 0
