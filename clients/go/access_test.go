@@ -68,6 +68,8 @@ func TestRightsOfClientsAndMessageRules(t *testing.T) {
 	}
 	s.equal(must(service.SetMessageRule(s.ctx, rule)), stored)
 	s.equal(must(service.MessageRules(s.ctx)), []MessageRule{stored})
+	s.equal(must(service.SetMessageRule(s.ctx, MessageRule{Name: "rooms", Users: []string{"*"}})).Topics, rule.Topics)
+	s.equal(must(service.SetMessageRule(s.ctx, MessageRule{Name: "rooms", Users: []string{}})), stored)
 	for _, existed := range []bool{true, false} {
 		s.equal(must(service.DeleteMessageRule(s.ctx, "rooms")), existed)
 	}

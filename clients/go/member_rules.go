@@ -15,7 +15,7 @@ const NoGrace time.Duration = -1
 // reportsWait is the time for which the cluster waits for the members under a new rule.
 const reportsWait = 3 * time.Second
 
-// MemberRule has at least one pattern of topics.
+// MemberRule has at least one pattern of topics. An existing rule keeps its patterns for a nil list.
 type MemberRule struct {
 	Name   string   `json:"name,omitempty"`
 	Topics []string `json:"topics,omitempty"`
@@ -99,7 +99,10 @@ func (s *Service) SetMemberRule(ctx context.Context, rule MemberRule) (MemberRul
 		return MemberRule{}, failure
 	}
 
-	body := map[string]any{"topics": append([]string{}, rule.Topics...)}
+	body := map[string]any{}
+	if rule.Topics != nil {
+		body["topics"] = rule.Topics
+	}
 	switch {
 	case rule.Grace == NoGrace:
 		body["grace_ms"] = 0

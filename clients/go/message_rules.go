@@ -10,7 +10,7 @@ import (
 )
 
 // MessageRule has patterns, at least one in all, and limits for each topic or user. In
-// [Service.SetMessageRule], an existing rule keeps its value for a zero limit or an empty list.
+// [Service.SetMessageRule], an existing rule keeps its value for a zero limit or a nil list.
 type MessageRule struct {
 	Name   string   `json:"name,omitempty"`
 	Topics []string `json:"topics,omitempty"`
@@ -36,6 +36,20 @@ func (b ruleBody) rule() MessageRule {
 	return b.MessageRule
 }
 
+// ruleChange is the body of a change, in which an empty list removes all patterns.
+type ruleChange struct {
+	ruleBody
+	Topics *[]string `json:"topics,omitempty"`
+	Users  *[]string `json:"users,omitempty"`
+}
+
+func unlessNil(patterns []string) *[]string {
+	if patterns == nil {
+		return nil
+	}
+	return &patterns
+}
+
 // SetMessageRule creates or changes the rule with this name, and returns it with all its limits.
 func (s *Service) SetMessageRule(ctx context.Context, rule MessageRule) (MessageRule, error) {
 	if failure := checkName("Name", rule.Name, nameBytesMax); failure != nil {
@@ -45,7 +59,7 @@ func (s *Service) SetMessageRule(ctx context.Context, rule MessageRule) (Message
 		return MessageRule{}, errorf(CodeBadRequest, "Age: %v is negative", rule.Age)
 	}
 
-	body := ruleBody{rule, (millis(rule.Age) + 999) / 1000}
+	body := ruleChange{ruleBody{rule, (millis(rule.Age) + 999) / 1000}, unlessNil(rule.Topics), unlessNil(rule.Users)}
 	body.Name = ""
 
 	var answer ruleBody

@@ -23,7 +23,7 @@ import { userNames } from './users.js';
 
 /** @param {MessageRuleOptions} rule */
 export function ruleBody({ topics, users, count, ageMs, bytes }) {
-  // JSON writes other numbers as null, which stands for the default.
+  // JSON writes other numbers as null, which names no limit.
   for (const [name, limit] of Object.entries({ count, ageMs, bytes })) {
     if (limit !== undefined && !Number.isFinite(limit)) throw new TypeError(`${name}: not a finite number`);
   }

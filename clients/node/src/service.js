@@ -467,8 +467,8 @@ export class Service {
   }
 
   /**
-   * Stores the messages of the topics and users that a rule names. Replaces the whole rule with
-   * this name.
+   * Stores the messages of the topics and users that a rule names. An existing rule keeps what is
+   * left out.
    * @param {string} name
    * @param {MessageRuleOptions & CallOptions} rule
    * @returns {Promise<MessageRule>}
@@ -497,7 +497,7 @@ export class Service {
   }
 
   /**
-   * Tracks the members of the topics that a rule names. Replaces the whole rule with this name.
+   * Tracks the members of the topics that a rule names. An existing rule keeps what is left out.
    * @param {string} name
    * @param {MemberRuleOptions & CallOptions} rule
    * @returns {Promise<MemberRule>}

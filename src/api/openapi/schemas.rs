@@ -95,7 +95,7 @@ fn visit(schema: &mut Value, change: &impl Fn(&mut Map<String, Value>)) {
     }
 }
 
-/// Handlers ignore unknown fields of all bodies, whatever their types say.
+/// Some types of requests are parts of answers, too, and an answer may gain fields.
 fn allow_unknown_fields(schema: &mut Map<String, Value>) {
     if schema.get("additionalProperties") == Some(&json!(false)) {
         schema.remove("additionalProperties");

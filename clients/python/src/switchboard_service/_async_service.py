@@ -184,8 +184,8 @@ class AsyncService:
         return found
 
     async def set_message_rule(self, name: str, **options: Unpack[MessageRuleOptions]) -> MessageRule:
-        """Stores the messages of the topics and users that a rule names. Replaces the whole rule
-        with this name."""
+        """Stores the messages of the topics and users that a rule names. An existing rule keeps
+        what is left out."""
         return await self._transport.run(_message_rules.put(name, options))
 
     async def delete_message_rule(self, name: str, **options: Unpack[CallOptions]) -> bool:
@@ -197,7 +197,7 @@ class AsyncService:
         return await self._transport.run(_message_rules.read_all(options))
 
     async def set_member_rule(self, name: str, **options: Unpack[MemberRuleOptions]) -> MemberRule:
-        """Keeps the members of the topics that a rule names. Replaces the rule with this name."""
+        """Keeps the members of the topics that a rule names. A rule keeps what is left out."""
         return await self._transport.run(_member_rules.put(name, options))
 
     async def delete_member_rule(self, name: str, **options: Unpack[CallOptions]) -> bool:

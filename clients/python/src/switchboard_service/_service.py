@@ -180,8 +180,8 @@ class Service:
         return found
 
     def set_message_rule(self, name: str, **options: Unpack[MessageRuleOptions]) -> MessageRule:
-        """Stores the messages of the topics and users that a rule names. Replaces the whole rule
-        with this name."""
+        """Stores the messages of the topics and users that a rule names. An existing rule keeps
+        what is left out."""
         return self._transport.run(_message_rules.put(name, options))
 
     def delete_message_rule(self, name: str, **options: Unpack[CallOptions]) -> bool:
@@ -193,7 +193,7 @@ class Service:
         return self._transport.run(_message_rules.read_all(options))
 
     def set_member_rule(self, name: str, **options: Unpack[MemberRuleOptions]) -> MemberRule:
-        """Keeps the members of the topics that a rule names. Replaces the rule with this name."""
+        """Keeps the members of the topics that a rule names. A rule keeps what is left out."""
         return self._transport.run(_member_rules.put(name, options))
 
     def delete_member_rule(self, name: str, **options: Unpack[CallOptions]) -> bool:

@@ -62,9 +62,11 @@ final class AccessTests extends Fixture {
             equal(true, await(service.deleteMessageRule(preset.name())));
         }
         MessageRule rule = MessageRule.named("rooms").forTopics("room:*").count(5).age(Duration.ofMillis(59_500));
-        MessageRule stored = rule.age(Duration.ofMinutes(1)).bytes(1 << 20);
+        MessageRule stored = rule.forUsers().age(Duration.ofMinutes(1)).bytes(1 << 20);
         equal(stored, await(service.setMessageRule(rule)));
         equal(List.of(stored), await(service.messageRules()));
+        equal(stored.forUsers("*"), await(service.setMessageRule(MessageRule.named("rooms").forUsers("*"))));
+        equal(stored, await(service.setMessageRule(MessageRule.named("rooms").forUsers())));
         equal(true, await(service.deleteMessageRule("rooms")));
         equal(false, await(service.deleteMessageRule("rooms")));
     }

@@ -9,6 +9,7 @@ import java.util.Objects;
 /**
  * Patterns of the topics whose members the directory tracks. Immutable: each option returns a copy.
  *
+ * @param topics null keeps those of an existing rule
  * @param grace time for which a user stays a member without a subscription; null keeps that of an
  *     existing rule, and is 1.5 s for a new one
  */
@@ -18,12 +19,12 @@ public record MemberRule(String name, List<String> topics, Duration grace) {
     /** Copies the list. */
     public MemberRule {
         Objects.requireNonNull(name, "name");
-        topics = List.copyOf(topics);
+        topics = topics == null ? null : List.copyOf(topics);
     }
 
-    /** Rule that names no grace period. It still needs a pattern. */
+    /** Rule that names nothing else. A new one still needs a pattern. */
     public static MemberRule named(String name) {
-        return new MemberRule(name, List.of(), null);
+        return new MemberRule(name, null, null);
     }
 
     /** Patterns of the topics. */
@@ -37,7 +38,10 @@ public record MemberRule(String name, List<String> topics, Duration grace) {
     }
 
     ObjectNode body() {
-        ObjectNode body = Json.object().set("topics", Json.array(topics));
+        ObjectNode body = Json.object();
+        if (topics != null) {
+            body.set("topics", Json.array(topics));
+        }
         return grace == null ? body : body.put("grace_ms", Names.millis("grace", grace, 0, GRACE_MS_MAX));
     }
 

@@ -8,7 +8,8 @@ import java.util.Objects;
 
 /**
  * Patterns of the topics and users whose messages are stored, and the limits for each of them. An
- * existing rule keeps its value for a limit of null. Immutable: each option returns a copy.
+ * existing rule keeps its value for a list or a limit of null. Immutable: each option returns a
+ * copy.
  *
  * @param count maximum number of messages; default 1,000
  * @param age maximum age of a message, rounded up to seconds; default 1 day
@@ -18,13 +19,13 @@ public record MessageRule(String name, List<String> topics, List<String> users, 
     /** Copies the lists. */
     public MessageRule {
         Objects.requireNonNull(name, "name");
-        topics = List.copyOf(topics);
-        users = List.copyOf(users);
+        topics = topics == null ? null : List.copyOf(topics);
+        users = users == null ? null : List.copyOf(users);
     }
 
-    /** Rule that names no limit. It still needs a pattern. */
+    /** Rule that names nothing else. A new one still needs a pattern. */
     public static MessageRule named(String name) {
-        return new MessageRule(name, List.of(), List.of(), null, null, null);
+        return new MessageRule(name, null, null, null, null, null);
     }
 
     /** Patterns of the topics whose messages are stored. */
@@ -55,8 +56,13 @@ public record MessageRule(String name, List<String> topics, List<String> users, 
     ObjectNode body() {
         ObjectNode body = Json.object().put("count", count).put("bytes", bytes)
                 .put("age_s", age == null ? null : age.plusSeconds(1).minusNanos(1).toSeconds());
-        body.set("topics", Json.array(topics));
-        return body.set("users", Json.array(users));
+        if (topics != null) {
+            body.set("topics", Json.array(topics));
+        }
+        if (users != null) {
+            body.set("users", Json.array(users));
+        }
+        return body;
     }
 
     static MessageRule of(JsonNode body) {
