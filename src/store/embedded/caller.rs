@@ -87,7 +87,7 @@ impl Caller {
                 break String::from("the cluster has begun another message store; try again");
             };
 
-            let why = match self.attempt(choice, &operation, deadline).await {
+            let why = match self.checked_attempt(choice, &operation, deadline).await {
                 Err(StoreError::NotServing(why)) => why,
                 Err(StoreError::Unknown(why)) if is_repeatable(&operation) => {
                     is_unknown = true;
@@ -113,6 +113,26 @@ impl Caller {
         } else {
             StoreError::Unavailable(why)
         })
+    }
+
+    /// Sends a request once. After a failure, one that can't be repeated waits for a sign that the
+    /// node serves, because the end of a former leader would leave its outcome unknown.
+    async fn checked_attempt(
+        &self,
+        choice: StoreChoice,
+        operation: &StoreOperation,
+        deadline: Deadline,
+    ) -> Answer {
+        let has_failed = self.failing_since.lock().is_some();
+        if has_failed && !is_repeatable(operation) {
+            match self.attempt(choice, &StoreOperation::Check, deadline).await {
+                Ok(_) => {}
+                Err(StoreError::Unknown(why)) => return Err(StoreError::NotServing(why)),
+                Err(error) => return Err(error),
+            }
+        }
+
+        self.attempt(choice, operation, deadline).await
     }
 
     /// Sends a request once. A frozen leader does not hold it up beyond the next election.
