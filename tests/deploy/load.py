@@ -18,6 +18,10 @@ from sandbox import STEP_LIMIT, background, expect, faults, step, wait_for
 
 USERS = [f"user-{number}" for number in range(6)]
 
+# User who follows a topic. If a broadcast passes a client by while it moves, its new gateway closes
+# it with 4201, so this user may be offline for a moment.
+READER = "reader"
+
 # Seconds between two pushes.
 PAUSE = 0.04
 
@@ -84,6 +88,14 @@ class Load:
     def reach_everybody(self, api: str = "") -> None:
         self.expect_once([self.deliver(api or self.api, user)[0] for user in USERS])
 
+    def history(self, user: str) -> str:
+        request = urllib.request.Request(f"{self.api}/v1/users/{user}/history?limit=8", headers=self.headers)
+        try:
+            with urllib.request.urlopen(request, timeout=10) as response:
+                return f"this history: {json.load(response)}"
+        except (OSError, http.client.HTTPException) as error:
+            return f"an unknown history: {error}"
+
     def watch(self, marks: list[str]) -> None:
         """Follows `user.offline` without a gap, and notes the mark of each line."""
         while self.is_judged:
@@ -93,7 +105,8 @@ class Load:
                 for event in (json.loads(line) for line in lines if line.strip()):
                     if not self.is_judged:
                         return
-                    expect(event["type"] == "progress", f"the watch shows {event}")
+                    if event["type"] != "progress" and event.get("user") != READER:
+                        expect(False, f"the watch shows {event}, after {self.history(event.get('user', ''))}")
                     marks.append(str(event["revision"]))
             time.sleep(0.2)
 

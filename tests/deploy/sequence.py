@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import story
-from load import Load
+from load import READER, Load
 from messages import RULE, TOPIC, Contents, Messages
 from sandbox import expect, run, step
 
@@ -37,7 +37,7 @@ class Data:
         self.site, self.load, self.numbers = site, load, itertools.count()
         self.bans: set[str] = set()
         run(*site.at_node, *RULE)
-        token = run(*site.at_gateway, "token", "mint", "--user", "reader", "--subscribe", TOPIC).strip()
+        token = run(*site.at_gateway, "token", "mint", "--user", READER, "--subscribe", TOPIC).strip()
         self.messages = Messages(site.url, site.api, Path("shop.key").read_text().strip(), token)
 
     def store_node(self) -> int:
