@@ -28,7 +28,7 @@ impl Directory {
 mod tests {
     use std::sync::Arc;
 
-    use crate::limits::{AUDIT_RECORDS_MAX, BANS_MAX, KEYS_MAX, REVOCATIONS_MAX, WEBHOOKS_MAX};
+    use crate::limits::{AUDIT_RECORDS_MAX, KEYS_MAX, WEBHOOKS_MAX};
     use crate::scope::scoped;
     use crate::{
         ApiKey, App, AppCommand, AuditRecord, Ban, Command, Entry, KeyHash, Outcome, Role, Secret,
@@ -168,8 +168,8 @@ mod tests {
     #[cfg(feature = "testing")]
     #[ignore = "a long run"]
     fn an_app_that_fills_its_share_of_bans_or_logouts_leaves_those_of_others() {
-        check_shares(ban, BANS_MAX);
-        check_shares(logout, REVOCATIONS_MAX);
+        check_shares(ban, crate::limits::BANS_MAX);
+        check_shares(logout, crate::limits::REVOCATIONS_MAX);
     }
 
     #[test]
