@@ -340,6 +340,11 @@ async fn a_leader_knows_the_outcome_of_its_proposals_before_it_hands_over() {
         let raft = &world.nodes[&leader];
         let term = raft.term();
 
+        // The successor then has entries that the leader can't commit yet.
+        let successor = 1 + leader % 3;
+        world.links.cut(leader, [1 + successor % 3]);
+        Disk::of(&world.settings(leader, "data").data_dir).set_pace(|| ms(40));
+
         let propose = async || loop {
             if let Err(error) = raft.propose(Bytes::from_static(b"value")).await {
                 return error;
@@ -347,7 +352,7 @@ async fn a_leader_knows_the_outcome_of_its_proposals_before_it_hands_over() {
         };
         let transfer = async {
             sleep(ms(lead_ms)).await;
-            let _ = raft.transfer_leader(1 + leader % 3).await;
+            let _ = raft.transfer_leader(successor).await;
         };
         let cut = async {
             while raft.term() == term {
