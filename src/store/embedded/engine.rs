@@ -36,7 +36,7 @@ pub(super) const ROUND_BYTES: usize = 8 << 20;
 /// bounds the time for which a registration waits behind messages.
 pub(super) const ENTRY_BYTES: usize = 256 << 10;
 
-/// Limit of an entry of the log: [`ENTRY_BYTES`], the largest request, and a sweep.
+/// Limit of an entry of the log: `ENTRY_BYTES`, the largest request, and a sweep.
 pub const ENTRY_BYTES_MAX: usize = 6 << 20;
 
 /// Weight of a request or a message without any bytes. It limits the number of them in a round.
