@@ -125,8 +125,8 @@ pub enum DirectoryRequest {
     /// Changes a message rule or the store. Answered with `Changed`; an unknown rule or app is
     /// refused as `NoMember`.
     Rule(RuleRequest),
-    /// Reserved number.
-    Reserved(Reserved),
+    /// Asks whether the store pauses for a restart. It never does, so every node refuses this.
+    StoreRestart,
     /// Attaches a session, or ends it with its stream. Answered with `Changed`, or with `Gone` if
     /// the process has no such session.
     Attachment(AttachmentCommand),

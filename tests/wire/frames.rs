@@ -91,3 +91,13 @@ fn requests_to_the_store_read_back() {
     round_trips(RandomValues::value::<StoreRequest>);
     round_trips(RandomValues::value::<StoreResponse>);
 }
+
+/// A gateway of 0.6.0 sends this request by itself when its first call of the store fails. A node
+/// that can't read it would close the link, and so fail the other requests of that gateway.
+#[test]
+fn the_question_about_a_restart_of_the_store_is_read() {
+    let frame = decode::<RequestFrame>(&[7, 127, 8]).unwrap();
+
+    assert_eq!(frame.id, 7);
+    assert_eq!(format!("{:?}", frame.request), "StoreRestart");
+}

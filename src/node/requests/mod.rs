@@ -204,7 +204,9 @@ impl Requests {
                 self.memberships(&user, after.as_deref()).await
             }
             DirectoryRequest::Unreported { app } => self.unreported(app.as_deref()).await,
-            DirectoryRequest::Reserved(none) => match none {},
+            DirectoryRequest::StoreRestart => Err(Failure::Refused {
+                why: String::from("the store does not pause for a restart"),
+            }),
             DirectoryRequest::Attachment(command) => self.change_attachment(command).await,
             DirectoryRequest::LoseUnauthorized(id) => self.lose_unauthorized(id).await,
             DirectoryRequest::ServerEnds { epoch } => {
