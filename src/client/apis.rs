@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 pub use crate::http_api::{
-    AnswerStream, ApiRequest, NoAnswer, NoAnswerKind, OpenAnswer, RawClient, Response, Transport,
-    WATCH_SILENCE_MAX,
+    AnswerStream, ApiRequest, NoAnswer, NoAnswerKind, OpenAnswer, RawClient, Reply, Response,
+    Transport, WATCH_SILENCE_MAX,
 };
 
 /// All characters except the unreserved ones of RFC 3986, so that any name fits into a segment of a

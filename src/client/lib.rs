@@ -38,6 +38,7 @@ mod random;
 pub mod registry;
 #[cfg(feature = "simulation")]
 mod simulated;
+mod websocket;
 
 pub use http_api::{
     Answer, Call, CallError, Change, ChangeKind, Checked, Client, ClientBuilder, ConnectionFilter,

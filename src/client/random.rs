@@ -10,8 +10,7 @@ pub(crate) type KeyedHasher = std::hash::RandomState;
 
 /// Random text of 32 hexadecimal digits, which nobody can guess.
 pub(crate) fn token() -> String {
-    let bytes = random::<16>();
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    format!("{:032x}", u128::from_be_bytes(random()))
 }
 
 /// Any number.

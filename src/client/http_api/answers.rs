@@ -95,6 +95,14 @@ impl NoAnswer {
     }
 }
 
+#[derive(Debug)]
+enum Body {
+    /// Body of an HTTP response.
+    Arriving(Incoming),
+    /// Body of a frame.
+    Complete(Bytes),
+}
+
 /// Answer whose body is still unread.
 #[derive(Debug)]
 pub struct OpenAnswer {
@@ -102,7 +110,7 @@ pub struct OpenAnswer {
     pub status: StatusCode,
     /// Headers.
     pub headers: HeaderMap,
-    body: Incoming,
+    body: Body,
     /// `host:port`.
     address: Arc<str>,
     /// Time limit of the whole request, and its end.
@@ -121,9 +129,21 @@ impl OpenAnswer {
         Self {
             status: head.status,
             headers: head.headers,
-            body,
+            body: Body::Arriving(body),
             address,
             within,
+            deadline,
+        }
+    }
+
+    /// Answer that has come in a frame.
+    pub(super) fn complete(answer: Response, address: Arc<str>, deadline: Deadline) -> Self {
+        Self {
+            status: answer.status,
+            headers: answer.headers,
+            body: Body::Complete(answer.body),
+            address,
+            within: Duration::ZERO,
             deadline,
         }
     }
@@ -138,35 +158,25 @@ impl OpenAnswer {
         } else {
             ERROR_BYTES_MAX
         };
-        let body = Limited::new(self.body, limit).collect();
-
-        match self.deadline.limit(body).await {
-            Ok(Ok(body)) => Ok(Response {
-                status: self.status,
-                headers: self.headers,
-                body: body.to_bytes(),
-            }),
-            Ok(Err(error)) if error.is::<LengthLimitError>() => {
-                Err(NoAnswer::too_long(&self.address, limit))
+        let body = match self.body {
+            Body::Complete(body) => body,
+            Body::Arriving(body) => {
+                let whole = Limited::new(body, limit).collect();
+                match self.deadline.limit(whole).await {
+                    Ok(Ok(body)) => body.to_bytes(),
+                    Ok(Err(error)) if error.is::<LengthLimitError>() => {
+                        return Err(NoAnswer::too_long(&self.address, limit));
+                    }
+                    Ok(Err(error)) => return Err(NoAnswer::broken(&self.address, error)),
+                    Err(_) => return Err(NoAnswer::late(&self.address, self.within)),
+                }
             }
-            Ok(Err(error)) => Err(NoAnswer::broken(&self.address, error)),
-            Err(_) => Err(NoAnswer::late(&self.address, self.within)),
-        }
-    }
-
-    /// Like [`Self::read`], but passes each part of the body on, and returns the answer without it.
-    pub(super) async fn read_parts(
-        mut self,
-        on_part: impl Fn(&[u8]),
-    ) -> Result<Response, NoAnswer> {
-        while let Some(part) = self.next_part(self.deadline, self.within).await? {
-            on_part(&part);
-        }
+        };
 
         Ok(Response {
             status: self.status,
             headers: self.headers,
-            body: Bytes::new(),
+            body,
         })
     }
 
@@ -186,8 +196,13 @@ impl OpenAnswer {
         deadline: Deadline,
         within: Duration,
     ) -> Result<Option<Bytes>, NoAnswer> {
+        let body = match &mut self.body {
+            Body::Arriving(body) => body,
+            Body::Complete(rest) => return Ok((!rest.is_empty()).then(|| std::mem::take(rest))),
+        };
+
         loop {
-            match deadline.limit(self.body.frame()).await {
+            match deadline.limit(body.frame()).await {
                 Ok(Some(Ok(frame))) => {
                     if let Ok(part) = frame.into_data() {
                         return Ok(Some(part));

@@ -10,7 +10,7 @@ use rustls::{ClientConfig, RootCertStore};
 use super::connections::system_lookup;
 use super::endpoint::Endpoint;
 use super::requests::Apis;
-use super::{Client, Error, Transport};
+use super::{Client, Error, Transport, lookup_query};
 
 /// Default of [`ClientBuilder::wait_at_most`]. A change of the leader takes a fraction of it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -146,7 +146,7 @@ impl ClientBuilder {
             within,
             store_wait,
             freshness: Vec::new(),
-            gatherer: Arc::default(),
+            lookup_query: lookup_query(&[], within),
         })
     }
 }

@@ -97,6 +97,11 @@ impl Connections {
             .compare_exchange(turn, turn + 1, Ordering::Relaxed, Ordering::Relaxed);
     }
 
+    /// Position of the address of a turn.
+    pub(super) fn position(&self, turn: usize) -> usize {
+        turn % self.address_count()
+    }
+
     /// Sends a request to the address of a turn.
     pub(super) fn send(&self, turn: usize, request: Request<Full<Bytes>>) -> ResponseFuture {
         #[cfg(feature = "simulation")]
@@ -104,10 +109,24 @@ impl Connections {
             return crate::simulated::send(request);
         }
 
-        let position = turn % self.address_count();
+        let position = self.position(turn);
         let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
         let pool = pools.entry(position).or_insert_with(|| self.pool(position));
         pool.request(request)
+    }
+
+    /// Like [`Self::send`], on a new connection. A pooled one may belong to another runtime.
+    pub(super) fn send_unpooled(
+        &self,
+        turn: usize,
+        request: Request<Full<Bytes>>,
+    ) -> ResponseFuture {
+        #[cfg(feature = "simulation")]
+        if crate::simulated::is_active() {
+            return crate::simulated::send(request);
+        }
+
+        self.pool(self.position(turn)).request(request)
     }
 
     fn pool(&self, position: usize) -> Pool {

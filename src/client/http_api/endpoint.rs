@@ -88,7 +88,6 @@ impl Endpoint {
     }
 
     /// Host and port.
-    #[cfg(any(feature = "registry", test))]
     pub(crate) fn host(&self) -> (&str, u16) {
         let host = self.uri.host().unwrap_or_default().trim_matches(['[', ']']);
         (host, port_of(&self.uri))

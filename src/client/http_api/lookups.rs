@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{ApiRequest, Client, Error, encoded, json};
+use super::{ApiRequest, Client, Error, Subject, encoded, json};
 use switchboard_wire::http::{
     ConnectionBody, ConnectionList, ErrorCode, UserBody, UsersBody, UsersQuery,
 };
@@ -16,8 +16,8 @@ impl Client {
     /// # Errors
     /// See [`Error`]. If the state is not known, this is an error and never an offline user.
     pub async fn user(&self, user: &str) -> Result<UserBody, Error> {
-        self.look_up(&format!("/v1/users/{}", encoded(user)), &[])
-            .await
+        let call = self.lookup_request("/v1/users/", user);
+        self.ask_about(Subject::User(user), &call).await
     }
 
     /// Looks up to 10,000 users up, all at one revision.
@@ -37,7 +37,7 @@ impl Client {
             ..self.base_request()
         };
 
-        match self.ask::<UsersBody>(&call).await {
+        match self.ask_about::<UsersBody>(Subject::Users, &call).await {
             Ok(mut found) => {
                 for user in found.users.values_mut() {
                     user.revision = Some(found.revision);
@@ -55,10 +55,8 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn connection(&self, id: &str) -> Result<Option<ConnectionBody>, Error> {
-        match self
-            .look_up(&format!("/v1/connections/{}", encoded(id)), &[])
-            .await
-        {
+        let call = self.lookup_request("/v1/connections/", id);
+        match self.ask_about(Subject::Connection(id), &call).await {
             Ok(connection) => Ok(Some(connection)),
             Err(error)
                 if matches!(error.code(), Some(ErrorCode::NotFound | ErrorCode::Offline)) =>
@@ -67,6 +65,11 @@ impl Client {
             }
             Err(error) => Err(error),
         }
+    }
+
+    fn lookup_request(&self, collection: &str, name: &str) -> ApiRequest {
+        let path = [collection, &encoded(name), "?", &self.lookup_query].concat();
+        ApiRequest::get(path, self.within)
     }
 
     /// Lists connections in pages.

@@ -14,6 +14,7 @@ mod messages;
 mod push;
 mod raw;
 mod requests;
+mod streams;
 mod watch;
 
 use std::sync::Arc;
@@ -34,20 +35,21 @@ pub use lookups::{ConnectionFilter, ConnectionPages};
 pub use members::{UserTopic, UserTopics};
 pub use messages::MessagePages;
 pub use push::{Checked, Push, ReplyErrors, Stored, StoredForUser, To};
-pub use raw::{RawClient, Transport};
+pub use raw::{RawClient, Reply, Transport};
 pub use requests::ApiRequest;
 pub use watch::{Watch, WatchItem};
 
 #[cfg(feature = "registry")]
 pub(crate) use builder::tls as tls_config;
 use requests::Apis;
+use streams::Subject;
 
 pub(crate) use crate::apis::{encoded, query};
-use crate::gathering::Gatherer;
 
 /// Client of a cluster. Clones are cheap and share their connections.
 ///
-/// All methods need a tokio runtime.
+/// All methods need a tokio runtime. Frequent lookups and pushes share one WebSocket for each
+/// address and runtime.
 #[derive(Debug, Clone)]
 pub struct Client {
     apis: Arc<Apis>,
@@ -56,8 +58,8 @@ pub struct Client {
     store_wait: Duration,
     /// Parameters about the age of answers.
     freshness: Vec<(&'static str, String)>,
-    /// Shared by the clients with the same `freshness`, because a batch has one query.
-    gatherer: Arc<Gatherer>,
+    /// Query of a lookup, without its question mark.
+    lookup_query: Arc<str>,
 }
 
 impl Client {
@@ -98,11 +100,11 @@ impl Client {
             .freshness
             .iter()
             .filter(|(name, _)| parameters.iter().all(|(other, _)| other != name));
-        let freshness = kept.chain(parameters).cloned().collect();
+        let freshness: Vec<_> = kept.chain(parameters).cloned().collect();
 
         Self {
+            lookup_query: lookup_query(&freshness, self.within),
             freshness,
-            gatherer: Arc::default(),
             ..self.clone()
         }
     }
@@ -170,13 +172,9 @@ impl Client {
     }
 
     /// Path with the query of this client.
-    fn with_freshness(&self, path: &str) -> String {
-        let fresh: Vec<_> = self
-            .freshness
-            .iter()
-            .map(|(name, value)| (*name, Some(value.as_str())))
-            .collect();
-        format!("{path}{}", query(&fresh))
+    fn with_freshness(&self, path: impl Into<String>) -> String {
+        let fresh: Vec<_> = pairs(&self.freshness).collect();
+        path.into() + &query(&fresh)
     }
 
     /// Sends a request, and reads the JSON of its answer.
@@ -184,34 +182,43 @@ impl Client {
         read(call, &self.apis.send(call).await?)
     }
 
-    /// Reads an object, as fresh as the client wants it. The API gives up a little earlier than the
-    /// client, so that its reason arrives.
+    /// Like [`Self::ask`], for a request that may travel on a stream.
+    async fn ask_about<A: DeserializeOwned>(
+        &self,
+        subject: Subject<'_>,
+        call: &ApiRequest,
+    ) -> Result<A, Error> {
+        read(call, &self.apis.send_about(Some(subject), call).await?)
+    }
+
+    /// Reads an object through its route, as fresh as the client wants it.
     async fn look_up<A: DeserializeOwned>(
         &self,
         path: &str,
-        query: &[(&str, Option<&str>)],
+        filters: &[(&str, Option<&str>)],
     ) -> Result<A, Error> {
-        let patience = (self.within * 4 / 5)
-            .as_millis()
-            .clamp(1, 60_000)
-            .to_string();
-        let fresh = self
-            .freshness
-            .iter()
-            .map(|(name, value)| (*name, Some(value.as_str())));
-        let pairs: Vec<_> = query
-            .iter()
-            .copied()
-            .chain(fresh)
-            .chain([("timeout_ms", Some(&*patience))])
-            .collect();
-
-        self.ask(&ApiRequest::get(
-            format!("{path}{}", self::query(&pairs)),
-            self.within,
-        ))
-        .await
+        let filters = query(filters);
+        let separator = if filters.is_empty() { '?' } else { '&' };
+        let path = format!("{path}{filters}{separator}{}", self.lookup_query);
+        self.ask(&ApiRequest::get(path, self.within)).await
     }
+}
+
+fn pairs<'a>(
+    parameters: &'a [(&'static str, String)],
+) -> impl Iterator<Item = (&'a str, Option<&'a str>)> {
+    parameters
+        .iter()
+        .map(|(name, value)| (*name, Some(value.as_str())))
+}
+
+/// Query of a lookup. The API gives up before the client does, so that its reason arrives.
+fn lookup_query(freshness: &[(&'static str, String)], within: Duration) -> Arc<str> {
+    let patience = (within / 5 * 4).as_millis().clamp(1, 60_000).to_string();
+    let all: Vec<_> = pairs(freshness)
+        .chain([("timeout_ms", Some(&*patience))])
+        .collect();
+    query(&all).trim_start_matches('?').into()
 }
 
 fn read<A: DeserializeOwned>(call: &ApiRequest, answer: &Response) -> Result<A, Error> {

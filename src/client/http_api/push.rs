@@ -1,19 +1,16 @@
 //! Pushes to users, connections, topics and everybody.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hyper::header::ACCEPT;
 use hyper::{HeaderMap, Method};
 use serde::Serialize;
 use serde_json::value::to_raw_value;
 
-use super::{ApiRequest, Client, Error, Response, encoded, header, json, read};
-use crate::gathering::{BATCH_ACCEPT, BATCH_PATH, Item, Route, Target, Waits};
+use super::streams::IDEMPOTENCY_KEY;
+use super::{ApiRequest, Client, Error, Subject, encoded, header, json};
 use crate::random;
 use switchboard_wire::http::{
     Ack, PushAnswer, PushBody, ReplyError, UserPushed, UsersPushAnswer, UsersPushBody,
@@ -21,8 +18,6 @@ use switchboard_wire::http::{
 
 /// Path of a push to a list of users.
 const TO_USERS: &str = "/v1/users:push";
-
-const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 /// Receivers of a push.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,9 +40,9 @@ impl To<'_> {
         }
 
         Ok(match self {
-            Self::User(user) => format!("/v1/users/{}/push", encoded(user)),
-            Self::Connection(id) => format!("/v1/connections/{}/push", encoded(id)),
-            Self::Topic(topic) => format!("/v1/topics/{}/push", encoded(topic)),
+            Self::User(user) => ["/v1/users/", &encoded(user), "/push"].concat(),
+            Self::Connection(id) => ["/v1/connections/", &encoded(id), "/push"].concat(),
+            Self::Topic(topic) => ["/v1/topics/", &encoded(topic), "/push"].concat(),
             Self::Everybody => "/v1/broadcast".to_owned(),
         })
     }
@@ -212,21 +207,6 @@ impl Push {
         Ok(headers)
     }
 
-    /// Receiver in a batch; `None` if the push needs its own request. A batch has no epoch, and all
-    /// its pushes wait as long as the slowest one, whatever their own timeouts are.
-    fn target_in_batch<'a>(&self, to: To<'a>) -> Option<Target<'a>> {
-        if self.epoch.is_some() || self.body.timeout_ms.is_some() || self.body.rate_per_s > 0 {
-            return None;
-        }
-
-        match to {
-            To::User(user) => Some(Target::User(user)),
-            To::Connection(id) => Some(Target::Connection(id)),
-            To::Topic(topic) => Some(Target::Topic(topic)),
-            To::Everybody => None,
-        }
-    }
-
     /// Check for routes that know no epoch, and so would reach the connections of any epoch.
     fn refuse_epoch(&self) -> Result<(), Error> {
         if self.epoch.is_some() {
@@ -374,15 +354,16 @@ pub struct StoredForUser {
 }
 
 impl Client {
-    /// Pushes a message. Concurrent calls of a client and its clones may share a request; each has
-    /// its own result.
+    /// Pushes a message. Concurrent calls of a client and its clones share a stream; each has
+    /// its own result, and none waits for another.
     ///
     /// # Errors
     /// [`Error::Offline`] if there is no receiver, which is exact. See [`Error`] for the others. A
     /// push that reached only some receivers, or none that is connected, is no error:
     /// [`PushAnswer::outcome`] tells.
     pub async fn push(&self, to: To<'_>, push: &Push) -> Result<PushAnswer, Error> {
-        self.post_to(to, push).await
+        let call = self.push_call(to.path(push)?, push, &push.body)?;
+        self.ask_about(Subject::Push(to), &call).await
     }
 
     /// Like [`push`](Self::push), and tells whether new clients may have been missed, and which
@@ -457,7 +438,7 @@ impl Client {
         users: &[U],
         push: &Push,
     ) -> Result<UsersPushAnswer, Error> {
-        let call = self.push_call(TO_USERS, push, &push.for_users(users)?)?;
+        let call = self.push_call(TO_USERS.to_owned(), push, &push.for_users(users)?)?;
         self.ask(&call).await
     }
 
@@ -474,74 +455,9 @@ impl Client {
         Ok(self.push_to_users(users, push).await?.into())
     }
 
-    async fn post_to(&self, to: To<'_>, push: &Push) -> Result<PushAnswer, Error> {
-        let call = self.push_call(&to.path(push)?, push, &push.body)?;
-        let response = match push.target_in_batch(to) {
-            Some(target) => {
-                let waits = Waits {
-                    ack: push.body.ack,
-                    store: push.body.store,
-                };
-                self.gather(&call, target, waits).await?
-            }
-            None => self.apis.send(&call).await?,
-        };
-        read(&call, &response)
-    }
-
-    /// Sends the request of a push. Its first attempt may be part of a batch.
-    async fn gather(
-        &self,
-        call: &ApiRequest,
-        target: Target<'_>,
-        waits: Waits,
-    ) -> Result<Response, Error> {
-        let key = call.headers.get(IDEMPOTENCY_KEY);
-        let idempotency_key =
-            key.map(|key| str::from_utf8(key.as_bytes()).expect("the header was made of a text"));
-
-        let item = Item {
-            target,
-            body: &call.body,
-            idempotency_key,
-            waits,
-        };
-        match self.route(call, item).await {
-            Route::Alone(place) => place.hold(pin!(self.apis.send(call))).await,
-            Route::Gathered(reply) => self.apis.resume(call, reply).await,
-        }
-    }
-
-    /// Makes the first attempt of a push in a batch, or leaves it to the caller.
-    pub(super) async fn route(&self, call: &ApiRequest, item: Item<'_>) -> Route {
-        // All pushes of a batch have the same time limits.
-        let ApiRequest {
-            within,
-            extra_wait,
-            is_repeatable,
-            ..
-        } = *call;
-        let apis = Arc::clone(&self.apis);
-        let path = self.with_freshness(BATCH_PATH);
-        let send = move |body, reader| async move {
-            let batch = ApiRequest {
-                method: Method::POST,
-                path,
-                body,
-                headers: HeaderMap::from_iter([(ACCEPT, BATCH_ACCEPT)]),
-                within,
-                extra_wait,
-                is_repeatable,
-            };
-            apis.send_batch(&batch, &reader).await
-        };
-
-        self.gatherer.route(item, send).await
-    }
-
     fn push_call(
         &self,
-        path: &str,
+        path: String,
         push: &Push,
         body: &impl Serialize,
     ) -> Result<ApiRequest, Error> {

@@ -1,6 +1,6 @@
 //! Requests to any route, for the command line and the bridges.
 //!
-//! They share addresses, credentials, batches and streams with the methods of [`Client`]. But an
+//! They share addresses, credentials and streams with the methods of [`Client`]. But an
 //! answer with any status is a result here, and the program opens the connections.
 
 use std::ops::ControlFlow;
@@ -12,14 +12,23 @@ use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use switchboard_deadline::Deadline;
 
-use super::{ApiRequest, Client, NoAnswer, OpenAnswer};
-use crate::gathering::{Item, LanePermit, Reply, Route};
+use super::{ApiRequest, Client, NoAnswer, OpenAnswer, Response, Subject};
+use crate::gathering::Item;
 
 /// Head of an answer, with its unread body.
 type PendingAnswer = BoxFuture<'static, Result<hyper::Response<Incoming>, NoAnswer>>;
 
 /// Function that sends a request, and waits at most the given time for the head of its answer.
 pub type Transport = Arc<dyn Fn(hyper::Request<Bytes>, Duration) -> PendingAnswer + Send + Sync>;
+
+/// Result of one request to one API.
+#[derive(Debug, Clone)]
+pub struct Reply {
+    /// Turn of the API.
+    pub api: usize,
+    /// Answer with any status.
+    pub answer: Result<Response, NoAnswer>,
+}
 
 /// Client whose callers judge the answers themselves. It knows an API by its turn.
 #[derive(Debug, Clone)]
@@ -59,7 +68,7 @@ impl RawClient {
             let api = self.0.apis.endpoints.at(turn);
 
             async move {
-                let answer = async { read(api.ask(call, within).await?).await };
+                let answer = async { read(api.ask(None, call, within).await?).await };
                 match answer.await {
                     Err(missing) if call.may_follow(&missing) => ControlFlow::Continue(missing),
                     answer => ControlFlow::Break(answer.map(|answer| (turn, answer))),
@@ -81,29 +90,25 @@ impl RawClient {
     /// # Errors
     /// If that API does not answer.
     pub async fn ask_at(&self, turn: usize, call: &ApiRequest) -> Result<OpenAnswer, NoAnswer> {
-        self.0.apis.endpoints.at(turn).ask(call, call.within).await
+        self.0
+            .apis
+            .endpoints
+            .at(turn)
+            .ask(None, call, call.within)
+            .await
     }
 
-    /// Makes one attempt of a push, at the API in use. As an item, it may be part of a batch.
+    /// Makes one attempt of a push, at the API in use. As an item, it may travel on a stream.
     pub async fn push(&self, call: &ApiRequest, item: Option<Item<'_>>) -> Reply {
-        let route = match item {
-            Some(item) => self.0.route(call, item).await,
-            None => Route::Alone(LanePermit::default()),
-        };
-
-        match route {
-            Route::Alone(place) => {
-                place
-                    .hold(self.0.apis.attempt(self.turn(), call, None))
-                    .await
-            }
-            Route::Gathered(reply) => reply,
-        }
+        let api = self.turn();
+        let subject = item.map(|item| Subject::Push(item.target));
+        let answer = self.0.apis.attempt(api, subject, call).await;
+        Reply { api, answer }
     }
 
     /// Turn of the API in use.
     pub fn turn(&self) -> usize {
-        self.0.apis.endpoints.first()
+        self.0.apis.first()
     }
 
     /// One turn for each API, from `first` on.

@@ -6,19 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use http_body_util::Full;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use hyper::{HeaderMap, Method, Request, StatusCode};
 use rustls::ClientConfig;
 use switchboard_deadline::Deadline;
+use tokio::time::Instant;
 
 use super::connections::{Connections, Lookup, private_lookup};
 use super::endpoint::Endpoint;
+use super::streams::{Attempt, Handshake, StreamError, Streams, Subject, handshake_request};
 use super::{
     AnswerStream, Error, NoAnswer, NoAnswerKind, OpenAnswer, Response, Transport, WATCH_SILENCE_MAX,
 };
 use crate::apis::Failover;
-use crate::gathering::{Reply, ResultReader};
 
 const SENDER: &str = concat!("switchboard-client/", env!("CARGO_PKG_VERSION"));
 
@@ -102,12 +104,6 @@ impl ApiRequest {
     }
 }
 
-/// First attempt of a request, which has failed as part of a batch.
-struct FirstAttempt {
-    turn: usize,
-    error: Error,
-}
-
 /// Failure at one API, after which the next one is asked.
 struct RetryableFailure {
     why: String,
@@ -119,6 +115,7 @@ struct RetryableFailure {
 pub(super) struct Api {
     pub(super) endpoint: Endpoint,
     way: Way,
+    streams: Streams,
 }
 
 /// Way of requests to an API.
@@ -136,24 +133,20 @@ impl fmt::Debug for Api {
 }
 
 impl Api {
-    /// Sends a request, and waits for the head of its answer.
+    /// Sends a request, and waits for the head of its answer. With a subject, the request may
+    /// travel on a stream.
     pub(super) async fn ask(
         &self,
+        subject: Option<Subject<'_>>,
         call: &ApiRequest,
         within: Duration,
     ) -> Result<OpenAnswer, NoAnswer> {
         match &self.way {
-            Way::Direct(connections) => self.ask_each_address(connections, call, within).await,
-            Way::Through(transport) => {
-                let deadline = Deadline::after(within);
-                let answer = transport(call.to_http(&self.endpoint)?, within).await?;
-                Ok(OpenAnswer::new(
-                    answer,
-                    self.endpoint.address(),
-                    within,
-                    deadline,
-                ))
+            Way::Direct(connections) => {
+                self.ask_each_address(connections, subject, call, within)
+                    .await
             }
+            Way::Through(_) => self.ask_address(0, subject, call, within).await,
         }
     }
 
@@ -161,6 +154,7 @@ impl Api {
     async fn ask_each_address(
         &self,
         connections: &Connections,
+        subject: Option<Subject<'_>>,
         call: &ApiRequest,
         within: Duration,
     ) -> Result<OpenAnswer, NoAnswer> {
@@ -168,7 +162,7 @@ impl Api {
         let mut was_sent = false;
         loop {
             let turn = connections.turn();
-            let mut missing = match self.ask_address(connections, turn, call, within).await {
+            let mut missing = match self.ask_address(turn, subject, call, within).await {
                 Ok(open) => {
                     let status = open.status;
                     if status == StatusCode::SERVICE_UNAVAILABLE {
@@ -198,26 +192,68 @@ impl Api {
         }
     }
 
+    /// Makes one attempt at the address of a turn, on a stream if one takes it.
     async fn ask_address(
         &self,
-        connections: &Connections,
         turn: usize,
+        subject: Option<Subject<'_>>,
         call: &ApiRequest,
         within: Duration,
     ) -> Result<OpenAnswer, NoAnswer> {
-        let request = call.to_http(&self.endpoint)?.map(Full::new);
+        let began = Instant::now();
+        let deadline = Deadline::since(began, within);
+        let Some(subject) = subject else {
+            return self.ask_route(turn, call, within, deadline).await;
+        };
+
+        let position = match &self.way {
+            Way::Direct(connections) => connections.position(turn),
+            Way::Through(_) => 0,
+        };
+        let attempt = Attempt {
+            call,
+            subject,
+            turn,
+            position,
+            began,
+            within,
+        };
+
+        let answer = self.streams.send(&attempt, || self.dial(turn)).await;
         let address = self.endpoint.address();
-        let deadline = Deadline::after(within);
-
-        // The connector looks up no literal address.
-        if self.endpoint.exposes_secrets()
-            && let Ok(ip) = self.endpoint.host().0.parse()
-            && let Err(refused) = crate::plain_http::check(ip)
-        {
-            return Err(NoAnswer::new(NoAnswerKind::Url, refused.to_string()));
+        match answer {
+            Ok(answer) => Ok(OpenAnswer::complete(answer, address, deadline)),
+            Err(StreamError::Unused) => self.ask_route(turn, call, within, deadline).await,
+            Err(StreamError::Broken { why }) => Err(NoAnswer::broken(&address, why)),
+            Err(StreamError::Late { was_sent }) => Err(NoAnswer {
+                was_sent,
+                ..NoAnswer::late(&address, within)
+            }),
         }
+    }
 
-        match deadline.limit(connections.send(turn, request)).await {
+    /// Sends an HTTP request. `deadline` is the end of `within`.
+    async fn ask_route(
+        &self,
+        turn: usize,
+        call: &ApiRequest,
+        within: Duration,
+        deadline: Deadline,
+    ) -> Result<OpenAnswer, NoAnswer> {
+        let request = self.http_request(call)?;
+        let address = self.endpoint.address();
+        let connections = match &self.way {
+            Way::Direct(connections) => connections,
+            Way::Through(transport) => {
+                // The transport counts its time by itself.
+                let deadline = Deadline::after(within);
+                let answer = transport(request, within).await?;
+                return Ok(OpenAnswer::new(answer, address, within, deadline));
+            }
+        };
+
+        let answer = connections.send(turn, request.map(Full::new));
+        match deadline.limit(answer).await {
             Ok(Ok(answer)) => Ok(OpenAnswer::new(answer, address, within, deadline)),
             Ok(Err(error)) if error.is_connect() => {
                 let why = format!("can't connect to {address}: {}", cause(&error));
@@ -227,6 +263,44 @@ impl Api {
             Ok(Err(error)) => Err(NoAnswer::broken(&address, cause(&error))),
             Err(_) => Err(NoAnswer::late(&address, within)),
         }
+    }
+
+    /// Begins the handshake of a stream. Its error is of no use, because the route gives its own.
+    fn dial(&self, turn: usize) -> Handshake {
+        let call = handshake_request();
+        let Ok(request) = self.http_request(&call) else {
+            return std::future::ready(None).boxed();
+        };
+
+        match &self.way {
+            Way::Direct(connections) => {
+                let answer = connections.send_unpooled(turn, request.map(Full::new));
+                answer.map(Result::ok).boxed()
+            }
+            Way::Through(transport) => transport(request, call.within).map(Result::ok).boxed(),
+        }
+    }
+
+    fn http_request(&self, call: &ApiRequest) -> Result<Request<Bytes>, NoAnswer> {
+        // The connector of the SDK looks up no literal address, and so checks none.
+        if matches!(self.way, Way::Direct(_))
+            && self.endpoint.exposes_secrets()
+            && let Ok(ip) = self.endpoint.host().0.parse()
+            && let Err(refused) = crate::plain_http::check(ip)
+        {
+            return Err(NoAnswer::new(NoAnswerKind::Url, refused.to_string()));
+        }
+
+        call.to_http(&self.endpoint)
+    }
+
+    /// Leaves an address that has sent `move`, and returns whether there was one.
+    fn follow_move(&self) -> bool {
+        let moved = self.streams.take_move();
+        if let (Some(turn), Way::Direct(connections)) = (moved, &self.way) {
+            connections.avoid(turn);
+        }
+        moved.is_some()
     }
 }
 
@@ -256,6 +330,7 @@ impl Apis {
     fn with(endpoints: Vec<Endpoint>, way: impl Fn(&Endpoint) -> Way) -> Self {
         let apis = endpoints.into_iter().map(|endpoint| Api {
             way: way(&endpoint),
+            streams: Streams::new(),
             endpoint,
         });
         Self {
@@ -269,88 +344,59 @@ impl Apis {
         &self.endpoints.at(self.endpoints.first()).endpoint
     }
 
-    /// Sends a request, and reads the whole answer.
-    pub(crate) async fn send(&self, call: &ApiRequest) -> Result<Response, Error> {
-        self.send_after(call, None).await
+    /// Turn at which the next request begins: that of the API that answered last, unless this API
+    /// has sent `move` since.
+    pub(super) fn first(&self) -> usize {
+        let turn = self.endpoints.first();
+        if self.endpoints.at(turn).follow_move() {
+            self.endpoints.avoid(turn);
+        }
+        self.endpoints.first()
     }
 
-    /// Makes one attempt of a batch, whose results go to `reader` as they arrive.
-    pub(super) async fn send_batch(&self, call: &ApiRequest, reader: &ResultReader) -> Reply {
-        self.attempt(self.endpoints.first(), call, Some(reader))
-            .await
+    /// Sends a request to its route, and reads the whole answer.
+    pub(crate) async fn send(&self, call: &ApiRequest) -> Result<Response, Error> {
+        self.send_about(None, call).await
+    }
+
+    /// Like [`Self::send`]. With a subject, each attempt may travel on a stream.
+    pub(super) async fn send_about(
+        &self,
+        subject: Option<Subject<'_>>,
+        call: &ApiRequest,
+    ) -> Result<Response, Error> {
+        let read = self.open(subject, call).await?.read().await;
+        read.map_err(|missing| unanswered(call, missing))
     }
 
     /// Turns of all APIs, from the one that answered last.
     pub(super) fn turns(&self) -> impl Iterator<Item = usize> {
-        self.endpoints.turns(self.endpoints.first())
+        self.endpoints.turns(self.first())
     }
 
     /// Sends a request to one API, and to no other.
-    pub(super) async fn send_to(
-        &self,
-        api: usize,
-        request: &ApiRequest,
-    ) -> Result<Response, Error> {
-        let response = self.result(request, self.attempt(api, request, None).await)?;
+    pub(super) async fn send_to(&self, api: usize, call: &ApiRequest) -> Result<Response, Error> {
+        let answer = self.attempt(api, None, call).await;
+        let answer = answer.map_err(|missing| unanswered(call, missing))?;
+        if !answer.status.is_success() {
+            let url = self.endpoints.at(api).endpoint.to_string();
+            return Err(Error::of_answer(&url, &answer, call.is_write()));
+        }
+
         self.endpoints.prefer(api);
-        Ok(response)
+        Ok(answer)
     }
 
-    /// Makes one attempt at one API. With a reader, the body of a success goes there.
+    /// Makes one attempt at one API.
     pub(super) async fn attempt(
         &self,
         api: usize,
+        subject: Option<Subject<'_>>,
         call: &ApiRequest,
-        reader: Option<&ResultReader>,
-    ) -> Reply {
+    ) -> Result<Response, NoAnswer> {
         let within = call.wait(self.endpoints.all().len());
-
-        let answer = match (self.endpoints.at(api).ask(call, within).await, reader) {
-            (Ok(open), Some(reader)) if open.status.is_success() => {
-                open.read_parts(|part| reader.feed(api, part)).await
-            }
-            (Ok(open), _) => open.read().await,
-            (Err(missing), _) => Err(missing),
-        };
-        Reply { api, answer }
-    }
-
-    /// Like [`Self::send`], for a request whose first attempt has this reply already.
-    pub(super) async fn resume(&self, call: &ApiRequest, reply: Reply) -> Result<Response, Error> {
-        let turn = reply.api;
-        match self.result(call, reply) {
-            Ok(answer) => Ok(answer),
-            Err(error) => {
-                self.send_after(call, Some(FirstAttempt { turn, error }))
-                    .await
-            }
-        }
-    }
-
-    fn result(
-        &self,
-        request: &ApiRequest,
-        Reply { api, answer }: Reply,
-    ) -> Result<Response, Error> {
-        let endpoint = &self.endpoints.at(api).endpoint;
-        match answer {
-            Ok(answer) if answer.status.is_success() => Ok(answer),
-            Ok(answer) => Err(Error::of_answer(
-                &endpoint.to_string(),
-                &answer,
-                request.is_write(),
-            )),
-            Err(missing) => Err(unanswered(request, missing)),
-        }
-    }
-
-    async fn send_after(
-        &self,
-        call: &ApiRequest,
-        failed: Option<FirstAttempt>,
-    ) -> Result<Response, Error> {
-        let read = self.open(call, failed).await?.read().await;
-        read.map_err(|missing| unanswered(call, missing))
+        let open = self.endpoints.at(api).ask(subject, call, within).await?;
+        open.read().await
     }
 
     /// Opens a watch.
@@ -359,7 +405,7 @@ impl Apis {
         path: String,
         within: Duration,
     ) -> Result<AnswerStream, Error> {
-        let open = self.open(&ApiRequest::lines(path, within), None).await?;
+        let open = self.open(None, &ApiRequest::lines(path, within)).await?;
         Ok(open.into_stream(WATCH_SILENCE_MAX))
     }
 
@@ -367,27 +413,24 @@ impl Apis {
     /// refusal that the others would repeat.
     async fn open(
         &self,
+        subject: Option<Subject<'_>>,
         call: &ApiRequest,
-        mut failed: Option<FirstAttempt>,
     ) -> Result<OpenAnswer, Error> {
-        let first = failed
-            .as_ref()
-            .map_or_else(|| self.endpoints.first(), |failed| failed.turn);
+        let first = self.first();
         let attempt = |turn, _, left| {
             let api = self.endpoints.at(turn);
-            let failed = failed.take();
             let within = call.wait(left);
             async move {
-                let error = match failed {
-                    Some(failed) => failed.error,
-                    None => match api.ask(call, within).await {
-                        Ok(open) if open.status.is_success() => {
+                let error = match api.ask(subject, call, within).await {
+                    Ok(open) if open.status.is_success() => {
+                        // A response after a `move` must not lead the next requests back.
+                        if turn != first {
                             self.endpoints.prefer(turn);
-                            return ControlFlow::Break(Ok(open));
                         }
-                        Ok(open) => refusal(&api.endpoint, call, open).await,
-                        Err(missing) => unanswered(call, missing),
-                    },
+                        return ControlFlow::Break(Ok(open));
+                    }
+                    Ok(open) => refusal(&api.endpoint, call, open).await,
+                    Err(missing) => unanswered(call, missing),
                 };
 
                 match error {

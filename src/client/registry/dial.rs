@@ -5,33 +5,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use futures_util::StreamExt;
 use hyper::header::HeaderValue;
 use hyper::{HeaderMap, Uri};
 use rustls::pki_types::ServerName;
 use switchboard_wire::http::SERVER_HEADER;
 use switchboard_wire::session_stream::{Hello, PATH};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
-use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
-use tokio_tungstenite::tungstenite::{self, Message};
-use tokio_tungstenite::{WebSocketStream, client_async_with_config};
+use tokio_tungstenite::{client_async_with_config, tungstenite};
 
 use super::failure::AttemptFailure;
 use crate::http_api::tls_config;
+use crate::websocket::{self, Socket, Transport};
 use crate::{Client, Error, random};
-
-/// Size of the buffer for reads, which each read clears, in bytes.
-const READ_BUFFER_BYTES: usize = 16 << 10;
-
-/// TCP, with or without TLS.
-pub(super) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
-
-pub(super) type Socket = WebSocketStream<Box<dyn Transport>>;
 
 /// Stream that is ready for its `attach`.
 pub(super) struct Greeted {
@@ -150,10 +137,7 @@ impl Gateway {
         let (transport, local_address) = connected.map_err(AttemptFailure::transient)?;
         let mut socket = self.upgrade(transport).await.map_err(failure_of)?;
 
-        let hello = match socket.next().await.transpose().map_err(failure_of)? {
-            Some(Message::Text(text)) => serde_json::from_str(&text).ok(),
-            _ => None,
-        };
+        let hello = websocket::hello(&mut socket).await.map_err(failure_of)?;
         Ok(Greeted {
             socket,
             hello: hello.ok_or_else(|| AttemptFailure::transient("the stream has no `hello`"))?,
@@ -205,11 +189,7 @@ impl Gateway {
         let mut request = (&self.stream_uri).into_client_request()?;
         request.headers_mut().extend(self.headers.clone());
 
-        // A response has the replies of any number of clients, so its size has no limit.
-        let config = WebSocketConfig::default()
-            .read_buffer_size(READ_BUFFER_BYTES)
-            .max_frame_size(None)
-            .max_message_size(None);
+        let config = websocket::config();
         let (socket, _) = client_async_with_config(request, transport, Some(config)).await?;
         Ok(socket)
     }

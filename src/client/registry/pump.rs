@@ -7,24 +7,15 @@ use std::time::Duration;
 
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{FutureExt, SinkExt, StreamExt};
-use switchboard_deadline::Deadline;
-use switchboard_wire::session_stream::{CarrierFrame, split_binary};
+use switchboard_wire::session_stream::split_binary;
 use tokio::sync::oneshot;
 use tokio::task::coop::consume_budget;
 use tokio_tungstenite::tungstenite::{self, Message};
 
 use super::Closed;
-use super::dial::Socket;
 use super::hub::Hub;
 use super::state::StreamId;
-
-/// Checks for silence in each heartbeat, and the number of failed ones that make 2.5 heartbeats.
-const CHECKS_PER_HEARTBEAT: u32 = 4;
-const SILENT_CHECKS: u32 = 10;
-
-/// Close codes for a close frame without a code, and for a broken socket.
-const NO_CODE: u16 = 1005;
-const BROKEN: u16 = 1006;
+use crate::websocket::{self, BROKEN, Silence, Socket};
 
 /// Serves a stream until its socket ends, or until the state has `closed` it.
 pub(super) async fn run(
@@ -40,7 +31,7 @@ pub(super) async fn run(
     let end = tokio::select! {
         end = read(&hub, stream, &mut source, &has_news) => end,
         Err(error) = write(&hub, stream, &mut sink) => Closed::new(BROKEN, &error.to_string()),
-        end = watch_silence(&hub, stream, heartbeat, &has_news) => end,
+        end = watch_silence(&hub, stream, Silence::new(heartbeat, &has_news)) => end,
         _ = closed => Closed::unregistered(),
     };
     hub.update(|state| state.close_stream(stream, &end));
@@ -56,13 +47,9 @@ async fn read(
     has_news: &AtomicBool,
 ) -> Closed {
     loop {
-        let message = match source.next().await {
-            Some(Ok(Message::Close(Some(frame)))) => {
-                return Closed::new(frame.code.into(), &frame.reason);
-            }
-            Some(Ok(Message::Close(None))) | None => return Closed::new(NO_CODE, ""),
-            Some(Ok(message)) => message,
-            Some(Err(error)) => return Closed::new(BROKEN, &error.to_string()),
+        let message = match websocket::next_message(source).await {
+            Ok(message) => message,
+            Err(close) => return Closed::new(close.code, &close.reason),
         };
 
         has_news.store(true, Ordering::Relaxed);
@@ -88,11 +75,7 @@ fn receive(hub: &Hub, stream: StreamId, message: &Message) -> serde_json::Result
         _ => return Ok(()),
     };
 
-    let frames: Vec<CarrierFrame<'_>> = if text.starts_with('[') {
-        serde_json::from_str(text)?
-    } else {
-        vec![serde_json::from_str(text)?]
-    };
+    let frames = websocket::frames(text)?;
     hub.update(|state| {
         for frame in frames {
             state.receive(stream, frame, binary.take())?;
@@ -115,29 +98,13 @@ async fn write(
     }
 }
 
-/// Counts checks instead of time, so that a process that was frozen does not blame its carrier.
-async fn watch_silence(
-    hub: &Hub,
-    stream: StreamId,
-    heartbeat: Duration,
-    has_news: &AtomicBool,
-) -> Closed {
-    let mut quiet_checks: u32 = 0;
+async fn watch_silence(hub: &Hub, stream: StreamId, mut silence: Silence<'_>) -> Closed {
+    let mut was_silent = false;
     loop {
-        Deadline::after(heartbeat / CHECKS_PER_HEARTBEAT)
-            .passed()
-            .await;
-
-        let was_silent = quiet_checks >= SILENT_CHECKS;
-        quiet_checks = if has_news.swap(false, Ordering::Relaxed) {
-            0
-        } else {
-            quiet_checks.saturating_add(1)
-        };
-
-        let is_silent = quiet_checks >= SILENT_CHECKS;
+        let is_silent = silence.check().await;
         if is_silent != was_silent {
             hub.update(|state| state.set_silent(stream, is_silent));
         }
+        was_silent = is_silent;
     }
 }
