@@ -27,8 +27,6 @@ use switchboard_wire::process_report::ProcessReport;
 use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::{oneshot, watch};
 
-use crate::open_batches::OpenBatches;
-
 /// Users of a lookup who are offline at one revision.
 pub type OfflineUsers = AtRevision<Vec<OfflineUser>>;
 
@@ -176,9 +174,6 @@ pub trait DeliveryBackend {
         sequence: &'a Sequence,
         on_results: &'a OnResults<'a>,
     ) -> BoxFuture<'a, ()>;
-
-    /// Batches that their senders continue.
-    fn open_batches(&self) -> &OpenBatches;
 
     /// Has a custom gateway told of missed pushes. Does nothing for any other session.
     fn tell_missed(&self, epoch: Epoch, missed: MissedPushes);

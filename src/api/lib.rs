@@ -26,13 +26,13 @@ mod extract;
 #[doc(hidden)]
 pub mod fuzz;
 pub mod gauge_sets;
+mod json_text;
 mod limits;
 pub mod logs;
 pub mod marks;
 mod metric_table;
 mod middleware;
 pub mod nodes;
-mod open_batches;
 mod openapi;
 mod policy;
 mod process_metrics;
@@ -71,7 +71,6 @@ pub use backend::{
 };
 pub use limits::{ApiLimits, DefaultTtls, PUSH_BYTES_CEILING};
 pub use middleware::access::TrustedProcess;
-pub use open_batches::OpenBatches;
 pub use policy::{AccessPolicy, GoimNodes, KeyPolicy, Origin};
 pub use router::{ApiRouter, router, routers};
 pub use routes::apps::fixed::fixed_app;

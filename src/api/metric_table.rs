@@ -335,6 +335,7 @@ pub(crate) const METRICS: &[Metric] = &[
         .by(&["cause=closed|crashed|cut_off|key_revoked"]),
     counter(NODE, "switchboard_server_disconnects_total", "Connections that servers closed on request, by cause. Counted by the leader.")
         .by(&["cause=kicked|banned|logged_out|replaced"]),
+    gauge("switchboard_service_streams", "Streams without a session, on which services send lookups and pushes."),
     gauge("switchboard_session_streams", "Session streams that this gateway carries."),
     gauge("switchboard_session_streams_stalled", "Session streams of this gateway whose servers acknowledge no pushes."),
     counter(SERVERS, "switchboard_session_stream_refusals_total", "Session streams that this process refused, by cause.")

@@ -20,6 +20,7 @@ pub(crate) struct RequestMetrics {
     /// Calls that wait for a connection or for an answer.
     pub(crate) open_calls: Gauge,
     pub(crate) session_streams: Gauge,
+    pub(crate) service_streams: Gauge,
 }
 
 type ByRoute<R> = BTreeMap<Box<str>, RouteMetrics<R>>;
@@ -44,6 +45,8 @@ impl RequestMetrics {
         let open_calls = gauge!("switchboard_calls_open", PROCESS_LABEL => Arc::clone(&process));
         let session_streams =
             gauge!("switchboard_session_streams", PROCESS_LABEL => Arc::clone(&process));
+        let service_streams =
+            gauge!("switchboard_service_streams", PROCESS_LABEL => Arc::clone(&process));
         Self {
             process,
             requests: ArcSwap::default(),
@@ -51,6 +54,7 @@ impl RequestMetrics {
             calls: ArcSwap::default(),
             open_calls,
             session_streams,
+            service_streams,
         }
     }
 

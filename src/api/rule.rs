@@ -12,6 +12,8 @@ pub(crate) enum Access {
     Health,
     /// The key for metrics, or one with the role `read`, unless metrics are open.
     Metrics,
+    /// Any key. The handler checks its roles.
+    Key,
     /// A key with this role.
     Role(Role),
     /// None. The handler follows the rules of Pusher, by which a service signs its requests.

@@ -86,7 +86,6 @@ pub(super) struct TestBackend {
     /// All pushes.
     pub(super) pushed: Mutex<Vec<PushRequest>>,
     tally: switchboard_push::PushTally,
-    open_batches: crate::OpenBatches,
     /// All requests to gateways.
     pub(super) asked: Mutex<Vec<(String, GatewayAsk)>>,
     /// All requests for feeds.
@@ -104,7 +103,6 @@ impl TestBackend {
             overrides: Mutex::default(),
             pushed: Mutex::default(),
             tally: switchboard_push::PushTally::default(),
-            open_batches: crate::OpenBatches::default(),
             asked: Mutex::default(),
             feeds: Mutex::default(),
             lines: Mutex::default(),
@@ -625,10 +623,6 @@ impl DeliveryBackend for TestBackend {
         _: &'a switchboard_push::OnResults<'a>,
     ) -> BoxFuture<'a, ()> {
         unreachable!("this back end has neither streams nor clients")
-    }
-
-    fn open_batches(&self) -> &crate::OpenBatches {
-        &self.open_batches
     }
 
     fn tell_missed(&self, _: Epoch, _: switchboard_wire::peer::MissedPushes) {}

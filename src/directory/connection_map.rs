@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use super::copy::ConnectionList;
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
-use super::outcome::Connection;
+use super::in_place::{self, ConnectionVisitor};
+use super::outcome::{Connection, Session};
 use super::packed::ConnectionRef;
 use super::page::runs;
 use super::pages::Pages;
+use super::user_connections::ConnectionsOfUser;
 use super::users::{UserIndex, hash_of};
 
 /// Connections in the packed form of the directory, for copies of it. The map knows no sessions:
@@ -114,6 +116,25 @@ impl ConnectionMap {
             .collect()
     }
 
+    /// Visits the connections of these users whose sessions `live_session` finds.
+    pub fn visit_users<'s>(
+        &self,
+        users: &[&str],
+        live_session: impl Fn(Epoch) -> Option<&'s Session>,
+        visit: &mut ConnectionVisitor<'_>,
+    ) {
+        in_place::visit_users(&self.users, &self.pages, users, live_session, visit);
+    }
+
+    /// Whether each of these users has a connection in a session that `is_live` selects.
+    pub fn are_online(&self, users: &[&str], is_live: impl Fn(Epoch) -> bool) -> Vec<bool> {
+        let has_live = |of_user: ConnectionsOfUser<'_>| {
+            of_user.counts_by_session().any(|(epoch, _)| is_live(epoch))
+        };
+        let all = self.users.get_all(users, &self.pages);
+        all.map(|of_user| of_user.is_some_and(has_live)).collect()
+    }
+
     /// Visits the id, grant and device of each connection of a user. This allocates nothing for
     /// usual devices.
     pub fn grants_of(&self, user: &str, mut visit: impl FnMut(ConnectionId, Revision, Arc<str>)) {
@@ -186,6 +207,7 @@ impl std::fmt::Debug for ConnectionMap {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::BorrowedConnection;
 
     fn random_connection(rng: &mut fastrand::Rng) -> Arc<Connection> {
         // Some users get many connections, and most get one or two.
@@ -200,6 +222,49 @@ mod tests {
             meta_version: rng.u32(1..3),
             claim: None,
         })
+    }
+
+    #[test]
+    fn users_read_in_place_equal_their_copies() {
+        let mut rng = fastrand::Rng::with_seed(2);
+        let mut map = ConnectionMap::default();
+        for serial in 0..3000 {
+            let epoch = rng.u64(1..4);
+            map.put(ConnectionId { epoch, serial }, &random_connection(&mut rng));
+        }
+        let session = Session {
+            gateway: "gw-1".into(),
+            nonce: "n".into(),
+            attempt: 1,
+            lease_ms: 1000,
+            addresses: Default::default(),
+            attachment: None,
+        };
+        let is_live = |epoch| epoch != 2;
+        let names = Vec::from_iter((0..2100).rev().map(|number| format!("user-{number}")));
+        let names = Vec::from_iter(names.iter().map(String::as_str));
+
+        let mut visited = Vec::new();
+        map.visit_users(
+            &names,
+            |epoch| is_live(epoch).then_some(&session),
+            &mut |position, connection| visited.push(format!("{position} {connection:?}")),
+        );
+
+        let mut expected = Vec::new();
+        let mut online = Vec::new();
+        for (position, user) in names.iter().enumerate() {
+            let mut copies = map.of_user(user, |id, copy| is_live(id.epoch).then_some((id, copy)));
+            copies.sort_by_key(|(id, copy)| (copy.granted, *id));
+            online.push(!copies.is_empty());
+            for (id, copy) in copies {
+                let connection = BorrowedConnection::of(id, &copy, &session);
+                expected.push(format!("{position} {connection:?}"));
+            }
+        }
+        assert!(expected.len() > 1500);
+        assert_eq!(visited, expected);
+        assert_eq!(map.are_online(&names, is_live), online);
     }
 
     #[test]

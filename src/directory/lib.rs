@@ -27,6 +27,7 @@ mod former_gateways;
 #[doc(hidden)]
 pub mod fuzz;
 mod ids;
+mod in_place;
 mod interner;
 mod invariants;
 mod keys;
@@ -73,6 +74,7 @@ pub use command::{
 };
 pub use connection_map::ConnectionMap;
 pub use ids::{ConnectionId, Epoch, NotAConnectionId, Revision, Serial};
+pub use in_place::{BorrowedConnection, ConnectionVisitor};
 pub use keys::{ApiKey, ApiKeys, KeyHash, KeyRefused, NotARole, Role};
 pub use members::absences::AbsenceQueue;
 pub use members::occupied::OccupiedTopics;

@@ -109,12 +109,17 @@ impl Page {
 
     /// Reads an existing connection.
     pub(super) fn get<'a>(&'a self, low: u8, devices: &'a Interner) -> PackedConnection<'a> {
-        PackedConnection::read(self.record(self.rank(low)), self.base, devices)
+        PackedConnection::read(self.record_of(low), self.base, devices)
+    }
+
+    /// Bytes of an existing connection.
+    pub(super) fn record_of(&self, low: u8) -> &[u8] {
+        self.record(self.rank(low))
     }
 
     /// Whether an existing connection belongs to a user.
     pub(super) fn user_is(&self, low: u8, user: &str) -> bool {
-        PackedConnection::user_bytes(self.record(self.rank(low))) == user.as_bytes()
+        PackedConnection::user_bytes(self.record_of(low)) == user.as_bytes()
     }
 
     /// All connections of the page, in order.

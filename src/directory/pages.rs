@@ -5,6 +5,7 @@
 //! index of users stores. Locations depend on the history of changes. So they stay in memory, and
 //! no visible order depends on them.
 
+use std::hint::black_box;
 use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
@@ -88,6 +89,20 @@ impl Pages {
     /// Reads the connection at a location, which must be in use.
     pub(super) fn at(&self, location: Location) -> PackedConnection<'_> {
         self.page(location).get(location.low(), &self.devices)
+    }
+
+    /// Reads the records at these locations into the cache: all pages, then all offsets, then all
+    /// records.
+    pub(super) fn prefetch(&self, locations: impl Iterator<Item = Location>) {
+        let pages = Vec::from_iter(locations.map(|at| (self.page(at), at.low())));
+        for (page, _) in &pages {
+            black_box(page.len());
+        }
+
+        let records = Vec::from_iter(pages.iter().map(|(page, low)| page.record_of(*low)));
+        for record in records {
+            black_box([record.first().copied(), record.last().copied()]);
+        }
     }
 
     /// Id of the connection at a location.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::command::{Ban, Reason, Release};
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
+use super::in_place::{self, ConnectionVisitor};
 use super::outcome::{Connection, DrainMark, Event, OpOutcome, Session};
 use super::ownership::ids_of;
 use super::packed::PackedConnection;
@@ -122,6 +123,12 @@ impl Directory {
             .collect();
         found.sort_unstable_by_key(|live| (live.connection.granted, live.id));
         found
+    }
+
+    /// Visits the live connections of these users, without a copy of them.
+    pub fn visit_users(&self, users: &[&str], visit: &mut ConnectionVisitor<'_>) {
+        let live_session = |epoch| Some(&*self.sessions.get(&epoch)?.session);
+        in_place::visit_users(&self.users, &self.pages, users, live_session, visit);
     }
 
     /// Whether a user has a live connection; cheaper than [`Self::connections_of`].

@@ -140,6 +140,23 @@ impl UserIndex {
         hashes
     }
 
+    /// Connections of each of these users. Each step is taken for all of them before the next, so
+    /// that their reads of memory overlap.
+    pub(super) fn get_all<'a>(
+        &'a self,
+        users: &'a [&'a str],
+        pages: &'a Pages,
+    ) -> impl Iterator<Item = Option<ConnectionsOfUser<'a>>> {
+        let hashes = self.prefetch(users.iter().copied());
+        let slots = hashes
+            .iter()
+            .flat_map(|&hash| tagged(self.shard(hash), hash));
+        pages.prefetch(slots.filter_map(|slot| slot.location()));
+
+        let hashed = hashes.into_iter().zip(users);
+        hashed.map(|(hash, user)| self.get(hash, user, pages))
+    }
+
     /// Connections of a user; `hash` is [`hash_of`] the user.
     pub(super) fn get(
         &self,

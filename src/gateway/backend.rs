@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use switchboard_api::nodes::NodeClients;
 use switchboard_api::{
     AccessBackend, Backend, BackendRole, DeliveryBackend, DirectoryBackend, Feed, FeedError,
-    FeedRequest, ForwardedResponse, GatewayRole, History, OfflineUsers, OpenBatches,
+    FeedRequest, ForwardedResponse, GatewayRole, History, OfflineUsers,
 };
 use switchboard_deadline::Deadline;
 use switchboard_directory::{
@@ -231,10 +231,6 @@ impl DeliveryBackend for GatewayBackend {
             self.pushes()
                 .push_sequence(&self.router, sequence, on_results),
         )
-    }
-
-    fn open_batches(&self) -> &OpenBatches {
-        &self.peers.open_batches
     }
 
     fn tell_missed(&self, epoch: Epoch, missed: MissedPushes) {

@@ -683,8 +683,6 @@ async fn end_in_order(
         () = drain::drain_for_shutdown(driver, &plan, drained_by) => {}
     }
 
-    // A sender that lives repeats the pushes that outlast the drain.
-    let _ = drained_by.limit(driver.peers.open_batches.close()).await;
     close_remaining(driver).await;
 
     ends.session.cancel();

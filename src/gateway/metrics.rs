@@ -391,12 +391,14 @@ impl GatewayMetrics {
 
     /// Counts a lookup in the replica. With a full replica a hit found a connection; with a partial
     /// one a hit found the user in memory.
-    pub(super) fn looked_up(&self, hit: bool) {
-        if hit {
-            self.0.hits.increment(1)
-        } else {
-            self.0.misses.increment(1)
-        }
+    pub(super) fn looked_up(&self, is_hit: bool) {
+        self.looked_up_many(is_hit.into(), (!is_hit).into());
+    }
+
+    /// Like [`Self::looked_up`], for several lookups.
+    pub(super) fn looked_up_many(&self, hits: usize, misses: usize) {
+        self.0.hits.increment(hits as u64);
+        self.0.misses.increment(misses as u64);
     }
 
     /// Sets the age of the replica.

@@ -582,7 +582,6 @@ impl Components {
             ),
             view,
             pushes: PushTally::default(),
-            open_batches: switchboard_api::OpenBatches::default(),
             readiness: self.readiness.clone(),
             queries,
             hashes,

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use switchboard_directory::{
-    Connection, ConnectionId, DrainMark, Epoch, LiveSession, MessageRules, Revision, Session,
-    StoreChoice, Stream, StreamKind,
+    Connection, ConnectionId, ConnectionVisitor, DrainMark, Epoch, LiveSession, MessageRules,
+    Revision, Session, StoreChoice, Stream, StreamKind,
 };
 use switchboard_wire::delivery::SmallList;
 use switchboard_wire::peer::Who;
@@ -33,6 +33,9 @@ pub const LINEARIZE_MAX: Duration = Duration::from_secs(2);
 /// Connections that one call collects under the lock of a view. A batch can name a user with many
 /// connections many times.
 pub const ENDPOINTS_AT_ONCE: usize = 1 << 16;
+
+/// Users that one call reads under the lock of a view. Their records fit into the cache of a core.
+pub const USERS_AT_ONCE: usize = 128;
 
 /// Live connection with the session that holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -179,6 +182,12 @@ pub trait View: Send + Sync + 'static {
             let mut found = self.users(&[user]).await?;
             Ok(found.pop().expect("one was asked for"))
         })
+    }
+
+    /// Visits the live connections of at most [`USERS_AT_ONCE`] users in memory, and returns their
+    /// revision. `None` without a visit if one of the users is not there.
+    fn visit_users(&self, _users: &[&str], _visit: &mut ConnectionVisitor<'_>) -> Option<Revision> {
+        None
     }
 
     /// Connections of all these receivers at one revision, from memory. `None` if one of them is

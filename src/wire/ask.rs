@@ -10,7 +10,6 @@ use super::call::{Call, CallOutcome};
 use super::delivery::CachedEvent;
 use super::detached::{DetachedAnswer, DetachedAsk};
 use super::frames::STOP_NOTICE;
-use super::open_batch::{BatchProgress, Continuation};
 use super::recovery::{ClientState, Missed, ResumeOffer};
 use super::tagged::is_default;
 
@@ -134,8 +133,6 @@ pub enum GatewayAsk {
     Missed(MissedPushes),
     /// Lists the session streams of the gateway.
     Streams,
-    /// Adds pushes to an open batch of the gateway.
-    ContinueBatch(Continuation),
     /// Reads the version and the state of the gateway.
     Report,
     /// Reads the code with which a former connection was closed.
@@ -286,8 +283,6 @@ pub enum GatewayAnswer {
     },
     /// To `Streams`.
     Streams(super::stream_report::CarrierReport),
-    /// To `ContinueBatch`. `None`: the batch can't go on.
-    BatchContinued(Option<BatchProgress>),
     /// To `Report`.
     Report {
         /// Version of the program.

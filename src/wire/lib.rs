@@ -49,8 +49,6 @@ pub mod lines;
 #[cfg(feature = "directory")]
 mod message_id;
 #[cfg(feature = "directory")]
-pub mod open_batch;
-#[cfg(feature = "directory")]
 pub mod pages;
 #[cfg(feature = "directory")]
 pub mod peer;

@@ -163,7 +163,7 @@ pub(crate) fn cover_response(api: &Api, tenant: &Tenant, response: Response) -> 
     // An answer above the budget has room when it is the only one.
     let counted = bytes.len().min(api.limits.answers_bytes_max());
     let Some(permit) = api.answers.try_take(tenant.app(), counted) else {
-        return no_room("large answers", "bodies_bytes_max").into_response();
+        return no_room_for_answer().into_response();
     };
 
     let answer = CoveredAnswer {
@@ -190,6 +190,11 @@ fn tenant_of(extensions: &Extensions) -> Option<&Tenant> {
         .get::<Admitted>()
         .map(|admitted| &admitted.caller.tenant)
         .or(extensions.get())
+}
+
+/// Refusal of a read whose answer exceeds the budget.
+pub(crate) fn no_room_for_answer() -> Error {
+    no_room("large answers", "bodies_bytes_max")
 }
 
 fn no_room(what: &str, limit: &'static str) -> Error {

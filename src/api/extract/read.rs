@@ -27,6 +27,8 @@ pub(crate) struct ReadResult<T> {
 #[derive(Debug, Clone)]
 pub(crate) struct Freshness {
     cached: bool,
+    /// Whether a linearizable read has confirmed the view since the request arrived.
+    has_round: bool,
     /// Whether the caller has asked for `cached` by name.
     accepts_any_age: bool,
     max_stale: Option<Duration>,
@@ -60,6 +62,19 @@ impl Freshness {
             accepts_any_age: false,
             ..self
         }
+    }
+
+    /// The same limits for a further read of a request, after one that has succeeded.
+    pub(crate) fn after_round(&self) -> Self {
+        Self {
+            has_round: !self.cached,
+            ..self.clone()
+        }
+    }
+
+    /// Whether a read begins with a round to the leader.
+    pub(crate) fn needs_round(&self) -> bool {
+        !self.cached && !self.has_round
     }
 
     /// Whether the answer must come from memory, without other processes.
@@ -99,6 +114,7 @@ impl Freshness {
 
         Ok(Self {
             cached,
+            has_round: false,
             accepts_any_age: cached && query.text("consistency").is_some(),
             max_stale: query.millis("max_stale_ms")?,
             min_revision: query.parsed("min_revision")?,
@@ -193,7 +209,7 @@ impl Freshness {
 
     /// Waits until the view is fresh enough.
     pub(crate) async fn freshen(&self, view: &dyn View) -> Result<(), Error> {
-        if !self.cached {
+        if self.needs_round() {
             self.linearize(view).await?;
         }
 

@@ -40,6 +40,12 @@ impl<S: Send + Sync> FromRequestParts<S> for Segment {
     }
 }
 
+impl From<String> for Segment {
+    fn from(decoded: String) -> Self {
+        Self(decoded)
+    }
+}
+
 impl Segment {
     /// Finds the parameter of a route in a path that matches it.
     pub(crate) fn of(route: &str, uri: &Uri) -> Result<Self, Error> {
@@ -270,16 +276,20 @@ impl Query {
     pub(crate) fn of(uri: &Uri) -> Self {
         match uri.query() {
             None => Self::default(),
-            Some(query) if query.contains(['%', '+']) => Self {
-                plain: None,
-                decoded: form_urlencoded::parse(query.as_bytes())
-                    .into_owned()
-                    .collect(),
-            },
+            Some(query) if query.contains(['%', '+']) => Self::parse(query),
             Some(_) => Self {
                 plain: uri.path_and_query().cloned(),
                 decoded: Vec::new(),
             },
+        }
+    }
+
+    /// Decodes a query without its `?`.
+    pub(crate) fn parse(text: &str) -> Self {
+        let pairs = form_urlencoded::parse(text.as_bytes());
+        Self {
+            plain: None,
+            decoded: pairs.into_owned().collect(),
         }
     }
 

@@ -64,7 +64,7 @@ pub(crate) async fn check(
     let Some(route) = routes.with(&parts.method) else {
         return unrouted::no_method(table, routes, &parts);
     };
-    let rule = &route.rule;
+    let rule = route.rule_for(&parts.uri);
     if let Err(refused) = browsers::check(&api.limits, &parts) {
         return refused.into_response();
     }
@@ -195,16 +195,33 @@ fn check_loaded(api: &Api, rule: &Rule, parts: &Parts) -> Result<(), Error> {
         return Ok(());
     };
 
-    let needs_state = matches!(rule.access, Access::Role(_))
+    let needs_state = matches!(rule.access, Access::Key | Access::Role(_))
         && ![ABOUT_ITSELF, ABOUT_MEMBERS].contains(&parts.uri.path());
     // A watch with server-sent events reports its errors as events.
     if !needs_state || sse::is_watch(parts) {
         return Ok(());
     }
 
-    Err(Error::new(ErrorCode::Unavailable, progress)
+    Err(still_loading(progress))
+}
+
+fn still_loading(progress: String) -> Error {
+    Error::new(ErrorCode::Unavailable, progress)
         .applied(Applied::No)
-        .with("loading", true))
+        .with("loading", true)
+}
+
+fn shut_out(why: String) -> Error {
+    Error::new(ErrorCode::Unavailable, why)
+        .temporary(false)
+        .applied(Applied::No)
+}
+
+/// Checks that this process can still answer for the cluster, after the admission of a stream.
+pub(crate) fn check_serving(api: &Api) -> Result<(), Error> {
+    let refusal = api.backend.loading().map(still_loading);
+    let refusal = refusal.or_else(|| api.backend.shut_out().map(shut_out));
+    refusal.map_or(Ok(()), Err)
 }
 
 /// Refuses requests about the cluster if this process is excluded from it, such as a removed node.
@@ -217,9 +234,7 @@ fn check_process(api: &Api, parts: &Parts) -> Result<(), Error> {
         && !sse::is_watch(parts)
         && let Some(why) = api.backend.shut_out()
     {
-        return Err(Error::new(ErrorCode::Unavailable, why)
-            .temporary(false)
-            .applied(Applied::No));
+        return Err(shut_out(why));
     }
     Ok(())
 }
@@ -253,7 +268,7 @@ fn identify(api: &Api, rule: &Rule, parts: &Parts) -> Result<Caller, Error> {
         Access::Open | Access::Pusher => true,
         Access::Health => open_health,
         Access::Metrics => open_metrics,
-        Access::Role(_) => false,
+        Access::Key | Access::Role(_) => false,
     };
     if is_open || keys == KeyPolicy::Ignored || parts.extensions.get::<TrustedProcess>().is_some() {
         return Ok(Caller::default());
@@ -291,7 +306,7 @@ async fn permit(
     match rule.access {
         Access::Role(role) => caller.check_role(role)?,
         Access::Metrics => caller.check_role(Role::Read)?,
-        Access::Open | Access::Health | Access::Pusher => {}
+        Access::Open | Access::Health | Access::Key | Access::Pusher => {}
     }
 
     tenant::select(api, rule, &mut caller, parts).await?;
@@ -326,7 +341,8 @@ pub(crate) fn check_rate(api: &Api, caller: &Caller) -> Result<(), Error> {
     Err(Error::new(ErrorCode::RateLimited, why).with_limit("rate_per_second"))
 }
 
-async fn check_reach(
+/// Checks that the caller reaches the object that a rule and a path name.
+pub(crate) async fn check_reach(
     api: &Api,
     rule: &Rule,
     caller: &Caller,

@@ -115,6 +115,7 @@ impl Route {
 fn role(access: Access, limits: &ApiLimits) -> String {
     let is_open = match access {
         Access::Open | Access::Pusher => true,
+        Access::Key => false,
         Access::Health => limits.access.open_health,
         Access::Metrics if limits.access.open_metrics => true,
         Access::Metrics => return Role::Read.to_string(),

@@ -7,7 +7,7 @@ pub(crate) mod parameter;
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::Request;
-use axum::http::Method;
+use axum::http::{Method, Uri};
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -45,6 +45,8 @@ pub(crate) struct Route {
     pub(crate) path: &'static str,
     pub(crate) handler: Handler,
     pub(crate) rule: Rule,
+    /// Rule that takes the place of `rule` for some queries.
+    pub(crate) rule_by_query: Option<fn(&Uri) -> Option<&'static Rule>>,
     /// Name of the function in generated clients.
     pub(crate) id: &'static str,
     pub(crate) summary: &'static str,
@@ -64,6 +66,7 @@ impl Route {
             path,
             handler,
             rule: Rule::of_cluster(Role::Admin),
+            rule_by_query: None,
             id: "",
             summary: "",
             description: "",
@@ -81,6 +84,12 @@ impl Route {
             summary,
             ..self
         }
+    }
+
+    /// Rule for a request with this target.
+    pub(crate) fn rule_for(&self, uri: &Uri) -> &Rule {
+        let other = self.rule_by_query.and_then(|rule_of| rule_of(uri));
+        other.unwrap_or(&self.rule)
     }
 
     /// Whether the route changes or sends something.

@@ -70,6 +70,16 @@ async fn get(
     query: Query,
 ) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
+    look_up(&api, &tenant, &connection, &fresh).await
+}
+
+/// Answer to the lookup of a connection.
+pub(crate) async fn look_up(
+    api: &Api,
+    tenant: &Tenant,
+    connection: &Segment,
+    fresh: &Freshness,
+) -> Result<Response, Error> {
     let view = api.backend.view();
     let missing = || {
         Error::new(

@@ -2,9 +2,7 @@
 
 pub(crate) mod answers;
 pub(crate) mod batch;
-mod batch_task;
 pub(crate) mod body;
-mod continuation;
 pub(crate) mod missed;
 mod result_lines;
 pub(crate) mod targets;

@@ -258,12 +258,22 @@ async fn get(
     query: Query,
 ) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
+    look_up(&api, &tenant, &topic, &fresh).await
+}
+
+/// Answer to the lookup of a topic.
+pub(crate) async fn look_up(
+    api: &Api,
+    tenant: &Tenant,
+    topic: &Segment,
+    fresh: &Freshness,
+) -> Result<Response, Error> {
     let topic = tenant.topic(topic.text())?;
 
     let read = fresh.read_topic(api.backend.view(), &topic).await?;
     let is_exact = read.value.is_exact;
     let ask = GatewayAsk::Counts(vec![Arc::clone(&topic)]);
-    let answers = ask_all(&api, &read.value.sessions, &ask).await;
+    let answers = ask_all(api, &read.value.sessions, &ask).await;
 
     let mut connections = 0;
     let mut at_least = false;

@@ -1,6 +1,8 @@
 //! Routes for looking up users.
 
-mod found;
+pub(crate) mod found;
+
+use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::handler::Handler;
@@ -21,8 +23,7 @@ use crate::extract::request::{self, Query, Segment};
 use crate::extract::tenant::Tenant;
 use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::{Reach, Rule};
-use crate::{Api, Error, History};
-use found::FoundUsers;
+use crate::{Api, Error, History, answer};
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
@@ -89,7 +90,8 @@ async fn get(
 
     let users = [user];
     let found = found::find(&*api.backend, &fresh, &users).await?;
-    Ok(found.headers.json(StatusCode::OK, &found.value[0]))
+    let body = found.value.user_body(0);
+    Ok(found.headers.add_to(answer::encoded(StatusCode::OK, body)))
 }
 
 /// `HEAD /v1/users/{user}`
@@ -123,6 +125,19 @@ async fn lookup(
 
     let UsersQuery { users } =
         request::json(request, api.limits.lookup_bytes_max, &api.limits).await?;
+    let users = checked_list(&api, &caller, &users)?;
+
+    let found = found::find(&*api.backend, &fresh, &users).await?;
+    let body = found.value.list_body(0..users.len(), found.revision);
+    Ok(found.headers.add_to(answer::encoded(StatusCode::OK, body)))
+}
+
+/// Checks the users of a lookup, and returns their stored names in order, each once.
+pub(crate) fn checked_list(
+    api: &Api,
+    caller: &Caller,
+    users: &[String],
+) -> Result<Vec<Arc<str>>, Error> {
     if users.len() > api.limits.lookup_users_max {
         let why = format!(
             "users: {}; at most {} a lookup",
@@ -132,19 +147,14 @@ async fn lookup(
         return Err(Error::too_large(why).with_limit("lookup_users_max"));
     }
 
-    let mut users = caller.tenant.users(&users)?;
+    let mut users = caller.tenant.users(users)?;
     for user in &users {
         caller.check_user(user)?;
     }
 
     users.sort_unstable();
     users.dedup();
-    let found = found::find(&*api.backend, &fresh, &users).await?;
-    let body = FoundUsers {
-        users: &found.value,
-        revision: found.revision,
-    };
-    Ok(found.headers.json(StatusCode::OK, &body))
+    Ok(users)
 }
 
 /// `GET /v1/users/{user}/history`

@@ -10,18 +10,16 @@ use switchboard_directory::{Attachment, AttachmentCommand, AttachmentId, Epoch, 
 use switchboard_peer::lease::LEASES;
 use switchboard_push::carrier::{CarriedStreamSettings, Frame, StreamRegistration};
 use switchboard_push::view::{LINEARIZE_MAX, View};
-use switchboard_runtime::clock::{boottime_ms, millis};
 use switchboard_wire::http::{Applied, ErrorCode, SyncAnswer};
-use switchboard_wire::peer::{Answer, FRAME_BYTES_MAX};
+use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
-use switchboard_wire::session_stream::{Attach, Hello, VERSION};
+use switchboard_wire::session_stream::Attach;
 use switchboard_wire::stream_report::StreamEnd;
 use tokio::time::sleep;
 
-use super::attached::{AttachedStream, HEARTBEAT, Options};
-use super::frames::{self, CloseReason, Socket};
+use super::attached::{AttachedStream, Options};
+use super::frames::{self, CloseReason, HEARTBEAT, Socket};
 use super::path::Path;
-use super::pushes::PUSHES_MAX;
 use super::{Peer, refusals};
 use crate::extract::request;
 use crate::routes::push::targets::ProcessIdentity;
@@ -62,16 +60,7 @@ pub(super) async fn attach<'a>(
     socket: &mut Socket,
     peer: &'a Peer,
 ) -> Result<AttachedStream<'a>, CloseReason> {
-    let hello = Hello {
-        version: VERSION,
-        gateway: peer.carrier.name.to_string(),
-        heartbeat_ms: millis(HEARTBEAT),
-        frame_bytes_max: FRAME_BYTES_MAX,
-        pushes_max: PUSHES_MAX,
-        push_bytes_max: peer.api.limits.push_bytes_max,
-        clock: Some(boottime_ms()),
-    };
-    let hello = serde_json::to_vec(&hello).expect("frames have a JSON form");
+    let hello = frames::hello(&peer.api, &peer.carrier.name, None);
     frames::write(socket, [Frame::Text(hello)]).await?;
 
     let first = Deadline::after(ATTACH_WITHIN)

@@ -25,7 +25,8 @@ use tokio_tungstenite::tungstenite::Message;
 
 use super::Peer;
 use super::ending::{AttachmentState, EndRequest, EndedStream, attachment_state};
-use super::frames::{self, CLOSE_WITHIN, CloseReason, Head, Incoming, Socket};
+use super::frames::{self, CLOSE_WITHIN, CloseReason, HEARTBEAT, Head, Incoming, Socket};
+use super::open_requests::OpenRequests;
 use super::pushes::Pushes;
 use crate::Error;
 use crate::extract::body_budget;
@@ -34,9 +35,6 @@ use crate::routes::op_body::OpBody;
 use crate::routes::push::targets::ProcessIdentity;
 use crate::routes::rule_selection::RuleSelection;
 use crate::routes::{sessions, sync};
-
-/// Interval between heartbeats.
-pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// Most open requests beside pushes. A process sends one after the other, but may give one up.
 const REQUESTS_MAX: usize = 16;
@@ -157,13 +155,14 @@ impl<'a> AttachedStream<'a> {
         let Peer {
             api, caller, stop, ..
         } = self.peer;
-        let pushes = Pushes::new(self.peer, self.stream(), &self.process);
+        let open = OpenRequests::new(api, &caller.tenant);
+        let pushes = Pushes::new(api, caller, &open, self.stream(), Some(&self.process));
 
         // A `select!` would poll all parts for each frame.
         let mut parts = FuturesUnordered::from_iter([
             self.read(source, &pushes).boxed(),
             self.write(sink).map(|never| match never {}).boxed(),
-            self.send_heartbeats(&pushes).boxed(),
+            self.send_heartbeats(&open).boxed(),
             self.tick().map(|never| match never {}).boxed(),
             pushes
                 .admit(self.options.hold)
@@ -357,7 +356,7 @@ impl<'a> AttachedStream<'a> {
     }
 
     /// Sends heartbeats and `move`, until the stream is neither current nor in use.
-    async fn send_heartbeats(&self, pushes: &Pushes<'_>) -> CloseReason {
+    async fn send_heartbeats(&self, open: &OpenRequests) -> CloseReason {
         let mut draining = self.peer.carrier.is_draining.clone();
         let mut was_draining = false;
         loop {
@@ -370,7 +369,7 @@ impl<'a> AttachedStream<'a> {
 
             if attachment_state(self.peer, self.stream().id, self.revision)
                 != AttachmentState::Current
-                && pushes.is_idle()
+                && open.is_empty()
                 && self.requests.available_permits() == REQUESTS_MAX
                 && self.stream().close_if_idle()
             {

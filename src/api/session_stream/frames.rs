@@ -13,20 +13,26 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use switchboard_deadline::Deadline;
 use switchboard_push::carrier::Frame;
+use switchboard_push::trace::Trace;
 use switchboard_runtime::clock;
 use switchboard_wire::peer::FRAME_BYTES_MAX;
-use switchboard_wire::session_stream::ARRAY_BYTES_MAX;
+use switchboard_wire::session_stream::{ARRAY_BYTES_MAX, Hello, VERSION};
 use tokio::time::Instant;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{self, Message};
 
+use super::open_requests::REQUESTS_MAX;
 use crate::extract::strict;
 use crate::extract::unknown_names::UnknownNames;
+use crate::routes::push::body::Text;
 use crate::{Api, Error, telemetry};
 
 /// Size of the buffers of a socket, in bytes. Every idle process keeps them.
 const BUFFER_BYTES: usize = 8 << 10;
+
+/// Interval between heartbeats.
+pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// Longest wait for the last frames to leave.
 pub(super) const CLOSE_WITHIN: Duration = Duration::from_secs(1);
@@ -43,6 +49,8 @@ pub(super) enum CloseReason {
     Lost,
     /// This gateway stops.
     Stopping,
+    /// A stream without a session is idle or its process stops, and all requests have responses.
+    Retired,
     /// The process has not kept the protocol.
     Violation(String),
     TooLarge,
@@ -66,6 +74,7 @@ impl CloseReason {
         let (code, reason) = match self {
             Self::Lost => return None,
             Self::Stopping => (1001, "the gateway stops"),
+            Self::Retired => (1001, "the stream is idle, or its process stops"),
             Self::Violation(_) => (1008, self.violation()?),
             Self::TooLarge => (1009, self.violation()?),
             Self::Unauthorized => (
@@ -113,6 +122,15 @@ pub(super) struct Head<'a> {
     pub(super) clock: Option<u64>,
     /// That clock when a push was asked for.
     pub(super) began: Option<u64>,
+    /// Whether a push is outside of the order of its stream.
+    #[serde(default)]
+    pub(super) independent: bool,
+    #[serde(borrow)]
+    pub(super) query: Option<Text<'a>>,
+    #[serde(borrow)]
+    traceparent: Option<&'a RawValue>,
+    #[serde(borrow)]
+    tracestate: Option<&'a RawValue>,
     #[serde(borrow)]
     body: Option<&'a RawValue>,
 }
@@ -175,6 +193,13 @@ impl<'a> Head<'a> {
             .ok_or_else(|| CloseReason::Violation(format!("a frame lacks `{name}`: {}", self.kind)))
     }
 
+    /// Trace context of a push. An invalid one is ignored, as in the headers of a request.
+    pub(super) fn trace(&self) -> Option<Trace> {
+        let text = |value: Option<&RawValue>| serde_json::from_str::<String>(value?.get()).ok();
+        let parent = text(self.traceparent)?;
+        Trace::read(None, [&*parent], text(self.tracestate).as_deref())
+    }
+
     /// Text of the body, which is a part of the frame.
     pub(super) fn body_text(&self) -> Option<&'a str> {
         self.body.map(RawValue::get)
@@ -211,6 +236,21 @@ pub(super) async fn next(
             Some(Ok(Message::Close(_)) | Err(_)) | None => Err(CloseReason::Lost),
         };
     }
+}
+
+/// First frame of a stream at the process with this name.
+pub(super) fn hello(api: &Api, name: &str, session: Option<bool>) -> Vec<u8> {
+    let hello = Hello {
+        version: VERSION,
+        gateway: name.to_owned(),
+        heartbeat_ms: clock::millis(HEARTBEAT),
+        frame_bytes_max: FRAME_BYTES_MAX,
+        pushes_max: REQUESTS_MAX,
+        push_bytes_max: api.limits.push_bytes_max,
+        clock: Some(clock::boottime_ms()),
+        session,
+    };
+    serde_json::to_vec(&hello).expect("frames have a JSON form")
 }
 
 /// Sign of life, with the clock by which this carrier states cutoffs.

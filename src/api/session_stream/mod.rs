@@ -1,12 +1,13 @@
-//! Session streams: the WebSocket on which a process with its own clients holds a session.
-//! `docs/reference/session-stream.md` has the protocol.
+//! Session streams: the WebSocket on which a process with its own clients holds a session, or a
+//! service sends its lookups and pushes. `docs/reference/session-stream.md` has the protocol.
 //!
 //! - `frames` reads and writes the messages of the socket
 //! - `attach` carries out the first request, and `attached` serves the stream from then on
 //! - `ending` logs the end of a stream, and ends its session
 //! - `origin` and `refusals` tell operators who has called, and why a stream was refused
 //! - `path` finds out whether a closed stream shows the end of its process
-//! - `pushes` carries out the pushes of the process, in order
+//! - `service` serves a stream without a session, whose responses wait in an `outbox`
+//! - `pushes` and `lookups` carry out these requests, and `open_requests` limits them
 //!
 //! Senders reach the process through [`switchboard_push::carrier`].
 
@@ -14,10 +15,14 @@ mod attach;
 mod attached;
 mod ending;
 mod frames;
+mod lookups;
+mod open_requests;
 mod origin;
+mod outbox;
 mod path;
 mod pushes;
 mod refusals;
+mod service;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +30,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::handler::Handler;
+use axum::http::Uri;
 use axum::response::Response;
 use hyper::upgrade::OnUpgrade;
 use switchboard_directory::Role;
@@ -41,9 +47,10 @@ use tracing::Instrument;
 use self::path::Path;
 pub(crate) use self::refusals::Handshake;
 use crate::extract::caller::Caller;
+use crate::extract::request::Query;
 use crate::extract::validity::Validity;
-use crate::route::{Route, Success};
-use crate::rule::{Reach, Rule};
+use crate::route::{Route, Success, parameter};
+use crate::rule::{Access, Reach, Rule};
 use crate::{Api, Error};
 
 /// Age up to which the view shows that this gateway reaches the directory. An idle view is younger,
@@ -52,11 +59,27 @@ const CONTACT_AGE_MAX: Duration = Duration::from_millis(1500);
 
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Gateway, Reach::All),
+    rule_by_query: Some(|uri| is_without_session(uri).then_some(&RULE_WITHOUT_SESSION)),
     description: "A WebSocket on which a process with its own clients holds a session. Only gateways serve it.",
+    parameters: &[&[parameter::query(
+        "session",
+        "`false` opens a stream for lookups and pushes, at any process and with any key.",
+        |_| serde_json::json!({"type": "boolean", "default": true}),
+    )]],
     answers: &[Success::empty(101, "The connection is a session stream.")],
     ..Route::new("GET", PATH, |request, api| upgrade.call(request, api))
         .named("openSessionStream", "Open a session stream")
 }];
+
+/// Each request on a stream without a session is checked by itself.
+const RULE_WITHOUT_SESSION: Rule = Rule {
+    access: Access::Key,
+    ..Rule::of_app(Role::Read, Reach::Request)
+};
+
+fn is_without_session(uri: &Uri) -> bool {
+    matches!(Query::of(uri).parsed("session"), Ok(Some(false)))
+}
 
 /// Process at the other end of a stream, and the gateway that serves it.
 struct Peer {
@@ -80,6 +103,15 @@ async fn upgrade(
             "this route takes only a WebSocket handshake: {error}"
         ))
     })?;
+
+    if Query::of(request.uri()).parsed("session")? == Some(false) {
+        let upgraded = hyper::upgrade::on(&mut request);
+        if let Some(listener) = request.extensions().get::<Arc<ListenerInfo>>() {
+            let served = service::serve(upgraded, api, caller, listener.stop.clone());
+            listener.run_after_upgrade(Box::pin(served));
+        }
+        return Ok(accepted);
+    }
 
     let unavailable = |why: &str| Error::new(ErrorCode::Unavailable, why);
     let Some(carrier) = api.carrier().cloned() else {

@@ -1,28 +1,31 @@
-//! Pushes of the process behind a session stream, in the order of their frames.
+//! Pushes of the process behind a stream.
 //!
-//! They enter a [`Sequence`], which keeps that order without a wait for any result.
+//! They enter a [`Sequence`], which keeps the order of their frames without a wait for any result.
+//! Independent pushes have sequences of their own.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use bytes::Bytes;
-use slab::Slab;
+use futures_util::FutureExt;
+use futures_util::future::join_all;
 use switchboard_directory::Role;
 use switchboard_push::carrier::CarriedStream;
-use switchboard_push::shares::QueueShare;
 use switchboard_push::{FinishedPush, PushRequest, RunResults, Sequence, Target};
 use switchboard_runtime::clock::boottime_ms;
 use switchboard_runtime::lock::Lock;
 use switchboard_wire::cutoff::{self, RemoteClock};
-use switchboard_wire::http::{Applied, ErrorCode};
 use switchboard_wire::peer::Ack;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::Peer;
 use super::frames::{self, Head, Incoming};
-use crate::Error;
+use super::open_requests::{OpenRequest, OpenRequests};
+use crate::extract::caller::Caller;
+use crate::extract::read::Freshness;
 use crate::extract::request;
 use crate::middleware::access;
 use crate::pusher::cache;
@@ -30,31 +33,51 @@ use crate::routes::push::answers::{CompletedPush, outcome_label};
 use crate::routes::push::batch::check_target;
 use crate::routes::push::body::{PushAddress, PushBody, PushId, StreamPush};
 use crate::routes::push::targets::ProcessIdentity;
-use crate::routes::push::{answers, no_such_connection, targets};
+use crate::routes::push::{answers, no_such_connection, send, targets};
+use crate::{Api, Error};
 
-/// Most open pushes of one stream. A receiver that takes nothing keeps its pushes open until their
-/// timeout, so this leaves room for others beside 5,000 such pushes a second.
-pub(super) const PUSHES_MAX: usize = 16_384;
+/// Value of the label `route` in the metrics of these pushes.
+const ROUTE: &str = "stream";
 
-/// Most memory that they take, in bytes.
-const BYTES_MAX: usize = 64 << 20;
+/// Queue for the responses of a stream.
+pub(super) trait Responses: Sync {
+    fn tell(&self, frame: Vec<u8>);
 
-/// Open push, as its response needs it.
-#[derive(Debug, Clone, Copy)]
-struct OpenPush {
-    /// Id of its frame.
-    id: u64,
-    /// Memory that it takes.
-    bytes: usize,
-    arrived: Instant,
+    /// Like [`Self::tell`], for a frame that may wait for later ones.
+    fn tell_deferred(&self, frame: Vec<u8>);
+}
+
+impl Responses for CarriedStream {
+    fn tell(&self, frame: Vec<u8>) {
+        Self::tell(self, frame);
+    }
+
+    fn tell_deferred(&self, frame: Vec<u8>) {
+        Self::tell_deferred(self, frame);
+    }
+}
+
+/// Pushes, each with its key among the open requests.
+type OpenPushes = Vec<(usize, PushRequest)>;
+
+/// Kind of the independent pushes that share a sequence. A stored push would delay the others, and
+/// a broadcast would rule out their second attempts.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Lane {
+    is_stored: bool,
+    is_broadcast: bool,
 }
 
 /// Open pushes of one stream.
 pub(super) struct Pushes<'a> {
-    peer: &'a Peer,
-    stream: &'a CarriedStream,
-    process: &'a ProcessIdentity,
-    state: Lock<State>,
+    api: &'a Api,
+    caller: &'a Caller,
+    open: &'a OpenRequests,
+    responses: &'a dyn Responses,
+    /// Process with the session of the stream, if it has one.
+    process: Option<&'a ProcessIdentity>,
+    /// Ordered pushes whose targets are not checked yet.
+    unchecked: Lock<OpenPushes>,
     /// Clock of the process.
     clock: Lock<RemoteClock>,
     sequence: Sequence,
@@ -64,43 +87,26 @@ pub(super) struct Pushes<'a> {
     admitted: Notify,
 }
 
-#[derive(Debug)]
-struct State {
-    /// Pushes whose targets are not checked yet, each with its key in `open`.
-    unchecked: Vec<(usize, PushRequest)>,
-    /// Pushes without a response, and the memory that they take.
-    open: Slab<OpenPush>,
-    bytes: usize,
-    share: QueueShare,
-}
-
 impl<'a> Pushes<'a> {
     pub(super) fn new(
-        peer: &'a Peer,
-        stream: &'a CarriedStream,
-        process: &'a ProcessIdentity,
+        api: &'a Api,
+        caller: &'a Caller,
+        open: &'a OpenRequests,
+        responses: &'a dyn Responses,
+        process: Option<&'a ProcessIdentity>,
     ) -> Self {
-        let share = QueueShare::new(&peer.api.open_pushes, peer.caller.tenant.app());
-        let state = State {
-            unchecked: Vec::new(),
-            open: Slab::new(),
-            bytes: 0,
-            share,
-        };
         Self {
-            peer,
-            stream,
+            api,
+            caller,
+            open,
+            responses,
             process,
-            state: Lock::new(state),
+            unchecked: Lock::default(),
             clock: Lock::default(),
             sequence: Sequence::default(),
             added: Notify::new(),
             admitted: Notify::new(),
         }
-    }
-
-    pub(super) fn is_idle(&self) -> bool {
-        self.state.lock().open.is_empty()
     }
 
     /// Takes a reading of the clock of the process, which has just arrived.
@@ -110,14 +116,29 @@ impl<'a> Pushes<'a> {
 
     /// Queues the push of a frame, or answers it with its error.
     pub(super) fn add(&self, id: u64, head: &Head<'_>, frame: &Incoming) {
-        if let Err(refused) = self.try_add(id, head, frame) {
-            self.stream
-                .tell(frames::response(&self.peer.api, id, Err(refused)));
+        match self.accept(id, head, frame) {
+            Ok(push) => {
+                let unchecked = &mut *self.unchecked.lock();
+                unchecked.push(push);
+                if unchecked.len() == 1 {
+                    self.added.notify_one();
+                }
+            }
+            Err(refused) => {
+                let response = frames::response(self.api, id, Err(refused));
+                self.responses.tell(response);
+            }
         }
     }
 
-    fn try_add(&self, id: u64, head: &Head<'_>, frame: &Incoming) -> Result<(), Error> {
-        let Peer { api, caller, .. } = self.peer;
+    /// Checks the push of a frame, and opens it. Returns its key and its request.
+    pub(super) fn accept(
+        &self,
+        id: u64,
+        head: &Head<'_>,
+        frame: &Incoming,
+    ) -> Result<(usize, PushRequest), Error> {
+        let Self { api, caller, .. } = *self;
         caller.check_role(Role::Push)?;
         access::check_rate(api, caller).map_err(Error::repeatable)?;
 
@@ -136,6 +157,7 @@ impl<'a> Pushes<'a> {
         body.check_size(&api.limits)?;
         let mut request =
             caller.with_sender(body.request(&source, address, &caller.tenant, &api.limits)?);
+        request.trace = head.trace().map(Arc::new);
 
         // The push may have waited in the process, or on its way here.
         if let Some(cutoff_ms) = &mut request.cutoff_ms
@@ -144,12 +166,12 @@ impl<'a> Pushes<'a> {
             *cutoff_ms = cutoff::after(began_ms).min(*cutoff_ms);
         }
 
-        let open_push = OpenPush {
+        let key = self.open.open(OpenRequest {
             id,
             bytes: request.bytes() + beside_payload,
             arrived: frame.arrived,
-        };
-        self.queue(open_push, request)
+        })?;
+        Ok((key, request))
     }
 
     /// Target of a push, and the id that the route of this target would give it.
@@ -158,7 +180,7 @@ impl<'a> Pushes<'a> {
         push: &StreamPush<'_>,
         elements: Vec<Bytes>,
     ) -> Result<PushAddress, Error> {
-        let tenant = &self.peer.caller.tenant;
+        let tenant = &self.caller.tenant;
         let key = push.idempotency_key.as_deref().map(str::as_bytes);
         let fallback = targets::fallback_of(push.fallback.as_deref(), push.sessions_of.as_deref())?;
         let one_receiver = || {
@@ -181,7 +203,7 @@ impl<'a> Pushes<'a> {
                     names,
                     fallback,
                     elements,
-                    Some(self.process.clone()),
+                    self.process.cloned(),
                     key,
                 )
             }
@@ -195,7 +217,7 @@ impl<'a> Pushes<'a> {
             }
             (None, Some(text), None, None, None, false) => {
                 let id = request::connection(text)?
-                    .ok_or_else(|| no_such_connection(text, self.peer.api.backend.view()))?;
+                    .ok_or_else(|| no_such_connection(text, self.api.backend.view()))?;
                 Ok(PushAddress {
                     target: Target::Connection(id),
                     id: PushId::new(key, &["connection", text])?,
@@ -227,46 +249,17 @@ impl<'a> Pushes<'a> {
         }
     }
 
-    fn queue(&self, open_push: OpenPush, request: PushRequest) -> Result<(), Error> {
-        let state = &mut *self.state.lock();
-        let no_room = |why| {
-            Error::new(ErrorCode::RateLimited, why)
-                .applied(Applied::No)
-                .with_limit("open_pushes")
-        };
-
-        if state.open.len() >= PUSHES_MAX || state.bytes > BYTES_MAX {
-            let why = format!(
-                "this stream has {PUSHES_MAX} open pushes, or {BYTES_MAX} bytes of them; wait for responses"
-            );
-            return Err(no_room(why));
-        }
-        if !state.share.try_cover(state.bytes + open_push.bytes) {
-            return Err(no_room(String::from(
-                "the open pushes of this app fill its share; wait for responses",
-            )));
-        }
-
-        state.bytes += open_push.bytes;
-        let key = state.open.insert(open_push);
-        state.unchecked.push((key, request));
-        if state.unchecked.len() == 1 {
-            self.added.notify_one();
-        }
-        Ok(())
-    }
-
     /// Checks the targets of the pushes that are added, and passes them on to the sequence. With a
     /// `hold`, that begins only after this time.
     pub(super) async fn admit(&self, hold: Option<Duration>) -> Infallible {
-        let Peer { api, caller, .. } = self.peer;
+        let Self { api, caller, .. } = *self;
         if let Some(hold) = hold {
             sleep(hold).await;
         }
 
         loop {
             self.added.notified().await;
-            let unchecked = std::mem::take(&mut self.state.lock().unchecked);
+            let unchecked = std::mem::take(&mut *self.unchecked.lock());
 
             let mut keys = Vec::with_capacity(unchecked.len());
             let mut requests = Vec::with_capacity(unchecked.len());
@@ -289,7 +282,7 @@ impl<'a> Pushes<'a> {
 
     /// Carries out the pushes of the sequence.
     pub(super) async fn run(&self) -> Infallible {
-        let backend = &self.peer.api.backend;
+        let backend = &self.api.backend;
         let conclude = |run: RunResults<'_>| self.conclude(run);
         loop {
             self.admitted.notified().await;
@@ -297,10 +290,63 @@ impl<'a> Pushes<'a> {
         }
     }
 
+    /// Carries out pushes that have no order, so that none waits for another one.
+    pub(super) async fn send_independent(&self, fresh: &Freshness, pushes: OpenPushes) {
+        let view = self.api.backend.view();
+        let (keys, mut requests): (Vec<_>, Vec<_>) = pushes.into_iter().unzip();
+        let prepared = fresh.prepare(view, &mut requests).await;
+
+        let mut lanes: BTreeMap<Lane, OpenPushes> = BTreeMap::new();
+        let mut slow = Vec::new();
+        for (key, request) in keys.into_iter().zip(requests) {
+            // Only the check of a connection or a session may have to ask another process.
+            let check = check_target(self.api, self.caller, &request.target).now_or_never();
+            match (check, &prepared) {
+                (Some(Err(refused)), _) => self.respond(key, &request, Err(refused)),
+                (_, Err(stale)) => self.respond(key, &request, Err(stale.clone())),
+                (None, Ok(())) => slow.push(Box::pin(self.check_and_send(key, request))),
+                (Some(Ok(())), Ok(())) => {
+                    let lane = Lane {
+                        is_stored: request.needs_store(view),
+                        is_broadcast: request.target.is_broadcast(),
+                    };
+                    lanes.entry(lane).or_default().push((key, request));
+                }
+            }
+        }
+
+        let together = lanes.into_values().map(|lane| self.send_together(lane));
+        tokio::join!(join_all(together), join_all(slow));
+    }
+
+    async fn check_and_send(&self, key: usize, request: PushRequest) {
+        match check_target(self.api, self.caller, &request.target).await {
+            Ok(()) => self.send_together(vec![(key, request)]).await,
+            Err(refused) => self.respond(key, &request, Err(refused)),
+        }
+    }
+
+    async fn send_together(&self, pushes: OpenPushes) {
+        let (keys, requests): (Vec<_>, Vec<_>) = pushes.into_iter().unzip();
+        if let ([key], [request]) = (&*keys, &*requests) {
+            let results = send(self.api, ROUTE, &requests).await;
+            let pushed = CompletedPush::of(request, &results[0]);
+            return self.respond(*key, request, pushed.map(answers::single_body));
+        }
+
+        let backend = &self.api.backend;
+        cache::remember(&**backend, &requests).await;
+        let sequence = Sequence::default();
+        sequence.add_all(keys.into_iter().zip(requests));
+
+        let conclude = |run: RunResults<'_>| self.conclude(run);
+        backend.push_sequence(&sequence, &conclude).await;
+    }
+
     fn conclude(&self, run: RunResults<'_>) {
-        let took = self.state.lock().open[run[0].tag].arrived.elapsed();
+        let took = self.open.get(run[0].tag).arrived.elapsed();
         let outcomes = run.iter().map(|push| outcome_label(&push.result));
-        self.peer.api.metrics.pushes("stream", took, outcomes);
+        self.api.metrics.pushes(ROUTE, took, outcomes);
 
         for FinishedPush {
             tag,
@@ -324,26 +370,16 @@ impl<'a> Pushes<'a> {
         request: &PushRequest,
         response: Result<(StatusCode, Vec<u8>), Error>,
     ) {
-        let OpenPush { id, .. } = self.state.lock().close(key);
+        let OpenRequest { id, .. } = self.open.close(key);
         let frame = match response {
             Ok((status, body)) => frames::response_of(id, status, &body),
-            Err(error) => frames::response(&self.peer.api, id, Err(error)),
+            Err(error) => frames::response(self.api, id, Err(error)),
         };
 
         if request.target.is_for_processes() && request.message.ack == Ack::None {
-            self.stream.tell_deferred(frame);
+            self.responses.tell_deferred(frame);
         } else {
-            self.stream.tell(frame);
+            self.responses.tell(frame);
         }
-    }
-}
-
-impl State {
-    /// Removes an open push, and frees its memory.
-    fn close(&mut self, key: usize) -> OpenPush {
-        let open_push = self.open.remove(key);
-        self.bytes -= open_push.bytes;
-        self.share.try_cover(self.bytes);
-        open_push
     }
 }

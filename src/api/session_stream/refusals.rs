@@ -10,7 +10,7 @@ use switchboard_directory::{KeyHash, Role, scope};
 use switchboard_wire::http::{APP_HEADER, StreamRefusalCause};
 use switchboard_wire::stream_report::StreamOrigin;
 
-use super::{PATH, is_drained, origin};
+use super::{PATH, is_drained, is_without_session, origin};
 use crate::extract::caller::Caller;
 use crate::extract::request::Query;
 use crate::middleware::access::credentials;
@@ -25,9 +25,11 @@ pub(crate) struct Handshake {
 }
 
 impl Handshake {
-    /// `None` for a request with another route. The box keeps the futures of those small.
+    /// `None` for a request with another route, or without a session. The box keeps the futures of
+    /// those small.
     pub(crate) fn of(api: &Api, route: &str, request: &Request) -> Option<Box<Self>> {
-        let is_handshake = route == PATH && request.method() == Method::GET;
+        let is_handshake =
+            route == PATH && request.method() == Method::GET && !is_without_session(request.uri());
         is_handshake.then(|| Box::new(Self::read(api, request)))
     }
 

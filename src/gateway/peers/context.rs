@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use switchboard_api::{OpenBatches, telemetry};
+use switchboard_api::telemetry;
 use switchboard_push::carrier::Carrier;
 use switchboard_push::storage::store::MessageStore;
 use switchboard_push::{PushTally, QueryLinks};
@@ -46,7 +46,6 @@ pub(crate) struct PeerContext {
     pub(crate) mailboxes: Arc<Mailboxes>,
     /// Results of the pushes that this gateway took.
     pub(crate) pushes: PushTally,
-    pub(crate) open_batches: OpenBatches,
     /// Queries to other gateways.
     pub(crate) links: QueryLinks,
     pub(crate) commands: mpsc::Sender<RegistrarCommand>,
@@ -113,7 +112,6 @@ impl PeerContext {
             event_cache,
             mailboxes: Arc::default(),
             pushes,
-            open_batches: OpenBatches::default(),
             links,
             commands,
             store,

@@ -285,9 +285,6 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             GatewayAnswer::CloseCode(context.table.close_codes.of(serial))
         }
         GatewayAsk::Streams => GatewayAnswer::Streams(context.carrier.report()),
-        GatewayAsk::ContinueBatch(request) => {
-            GatewayAnswer::BatchContinued(context.open_batches.resume(request).await)
-        }
         GatewayAsk::Post(post) => {
             GatewayAnswer::Posted(context.mailboxes.post(post, &context.settings.clients))
         }

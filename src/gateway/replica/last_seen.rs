@@ -39,9 +39,8 @@ impl Replica {
         &self,
         users: &[Arc<str>],
     ) -> Option<oneshot::Receiver<OfflineUsers>> {
-        let store = self.store.load();
-        let positions =
-            Vec::from_iter((0..users.len()).filter(|at| is_offline(&store, &users[*at])));
+        let is_offline = self.store.load().are_offline(users);
+        let positions = Vec::from_iter((0..users.len()).filter(|at| is_offline[*at]));
         if positions.is_empty() {
             return None;
         }
@@ -71,10 +70,10 @@ impl Questions {
     /// Tells the askers of those users who are still offline in `store`, which is at the revision
     /// of the answer.
     pub(super) fn answer(self, answer: LastSeenAnswer, store: &Store) {
-        let mut times = self.users.iter().zip(answer.times);
+        let mut times = store.are_offline(&self.users).into_iter().zip(answer.times);
         for asker in self.askers {
             let value = (asker.positions.into_iter().zip(&mut times))
-                .filter(|(_, (user, _))| is_offline(store, user))
+                .filter(|(_, (is_offline, _))| *is_offline)
                 .map(|(position, (_, last_seen))| OfflineUser {
                     position,
                     last_seen,
@@ -88,8 +87,4 @@ impl Questions {
             });
         }
     }
-}
-
-fn is_offline(store: &Store, user: &str) -> bool {
-    store.count_of(user) == Some(0)
 }

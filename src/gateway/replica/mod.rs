@@ -52,7 +52,8 @@ pub(super) use watcher::follow;
 use crate::metrics::GatewayMetrics;
 use crate::settings::ReplicaMode;
 use switchboard_directory::{
-    ConnectionId, Epoch, Members, MessageRules, Revision, Session, StoreChoice, Stream, StreamKind,
+    ConnectionId, ConnectionVisitor, Epoch, Members, MessageRules, Revision, Session, StoreChoice,
+    Stream, StreamKind,
 };
 use switchboard_peer::Directory;
 use switchboard_push::view::{
@@ -377,16 +378,31 @@ impl Replica {
     /// Connections of a user, if the replica holds the user.
     fn look(&self, user: &str) -> Option<AtRevision<Vec<LocatedConnection>>> {
         let found = self.store.load().user(user);
-        self.metrics.looked_up(
-            found
-                .as_ref()
-                .is_some_and(|at| self.users_max.is_some() || !at.value.is_empty()),
-        );
+        let is_hit = found
+            .as_ref()
+            .is_some_and(|at| self.users_max.is_some() || !at.value.is_empty());
+        self.metrics.looked_up(is_hit);
         found
     }
 }
 
 impl View for Replica {
+    fn visit_users(&self, users: &[&str], visit: &mut ConnectionVisitor<'_>) -> Option<Revision> {
+        let mut online = 0;
+        let mut latest = None;
+        let revision = self
+            .store
+            .load()
+            .visit_users(users, &mut |position, connection| {
+                online += usize::from(latest.replace(position) != Some(position));
+                visit(position, connection);
+            })?;
+
+        let hits = self.users_max.map_or(online, |_| users.len());
+        self.metrics.looked_up_many(hits, users.len() - hits);
+        Some(revision)
+    }
+
     fn users<'a>(
         &'a self,
         users: &'a [&'a str],

@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use switchboard_directory::copy::ConnectionList;
 use switchboard_directory::{
-    Attachment, Connection, ConnectionId, ConnectionMap, DrainMark, Epoch, Event, Members,
-    Revision, Session,
+    Attachment, Connection, ConnectionId, ConnectionMap, ConnectionVisitor, DrainMark, Epoch,
+    Event, Members, Revision, Session,
 };
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoint, Endpoints,
-    LocatedConnection, SessionLoad, Sessions, Waiters,
+    LocatedConnection, SessionLoad, Sessions, USERS_AT_ONCE, Waiters,
 };
 use switchboard_runtime::lock::ReadMostly;
 use switchboard_wire::delivery::SmallList;
@@ -88,6 +88,38 @@ impl Store {
             .of_user(user, |id, found| state.locate(id, found));
         value.sort_unstable_by_key(|found| (found.connection.granted, found.id));
         Some(self.at_revision(value))
+    }
+
+    /// Visits the connections of these users, and returns their revision. `None` without a visit if
+    /// the replica lacks one of them.
+    pub(super) fn visit_users(
+        &self,
+        users: &[&str],
+        visit: &mut ConnectionVisitor<'_>,
+    ) -> Option<Revision> {
+        let state = self.state.read();
+        if !users.iter().all(|user| self.uses(user)) {
+            return None;
+        }
+
+        let live_session = |epoch| Some(&*state.sessions.get(&epoch)?.session);
+        state.connections.visit_users(users, live_session, visit);
+        Some(self.revision())
+    }
+
+    /// Whether the replica knows of each of these users that the user is offline.
+    pub(super) fn are_offline(&self, users: &[Arc<str>]) -> Vec<bool> {
+        let mut offline = Vec::with_capacity(users.len());
+        for some in users.chunks(USERS_AT_ONCE) {
+            let names = Vec::from_iter(some.iter().map(|user| &**user));
+            let state = self.state.read();
+            let is_live = |epoch| state.sessions.contains_key(&epoch);
+
+            let online = state.connections.are_online(&names, is_live);
+            let states = names.into_iter().zip(online);
+            offline.extend(states.map(|(user, is_online)| !is_online && self.uses(user)));
+        }
+        offline
     }
 
     /// Number of a user's connections. `None` if the replica does not hold the user.

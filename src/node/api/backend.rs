@@ -7,8 +7,8 @@ use futures_util::future::{BoxFuture, ready};
 use switchboard_api::nodes::NodeClients;
 use switchboard_api::{
     AccessBackend, Backend, BackendRole, Backup, DeliveryBackend, DirectoryBackend, Feed,
-    FeedError, FeedRequest, History, NodeRole, OpenBatches, StateError, StateHashRequest,
-    TopicsRequest, offline_causes,
+    FeedError, FeedRequest, History, NodeRole, StateError, StateHashRequest, TopicsRequest,
+    offline_causes,
 };
 use switchboard_deadline::Deadline;
 use switchboard_directory::{
@@ -62,7 +62,6 @@ pub(crate) struct NodeBackend {
     pub(crate) nodes: NodeClients,
     pub(crate) router: Router<NodeView, NoSockets>,
     pub(crate) pushes: PushTally,
-    pub(crate) open_batches: OpenBatches,
     /// Queries to gateways.
     pub(crate) queries: QueryLinks,
     pub(crate) feeds: Arc<Feeds>,
@@ -271,10 +270,6 @@ impl DeliveryBackend for NodeBackend {
             self.pushes
                 .push_sequence(&self.router, sequence, on_results),
         )
-    }
-
-    fn open_batches(&self) -> &OpenBatches {
-        &self.open_batches
     }
 
     fn tell_missed(&self, epoch: Epoch, missed: MissedPushes) {

@@ -8,7 +8,6 @@ use switchboard_wire::delivery::{
 use switchboard_wire::detached::{
     DetachedAnswer, DetachedAsk, ExplicitEnd, MissedPush, UserFilter,
 };
-use switchboard_wire::open_batch::{BatchProgress, Continuation, ProcessPush};
 use switchboard_wire::peer::{
     ClientPost, PostOutcome, ReplyError, ResumeTarget, Subscriber, TopicDecision,
 };
@@ -231,30 +230,6 @@ fn published_messages_and_subscribers_keep_their_form() {
         cursor: None,
     };
     check_frame("subscribers-14.hex", &response(answer));
-}
-
-#[test]
-fn the_continuation_of_a_batch_keeps_its_form() {
-    let push = ProcessPush {
-        index: 2,
-        topics: ["room".into()].into(),
-        fallback: Some("base".into()),
-        message: Default::default(),
-    };
-    let ask = GatewayAsk::ContinueBatch(Continuation {
-        ticket: 7,
-        app: Some("shop".into()),
-        pushes: vec![push],
-        trace: None,
-    });
-    check_frame("continue-batch-16.hex", &query(ask));
-
-    let progress = BatchProgress {
-        lines: "{}\n".into(),
-        ticket: Some(8),
-    };
-    let answer = GatewayAnswer::BatchContinued(Some(progress));
-    check_frame("batch-continued-16.hex", &response(answer));
 }
 
 #[test]

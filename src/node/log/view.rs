@@ -7,8 +7,8 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{
-    ConnectionId, Epoch, LiveConnection, MessageRules, Revision, Session, StoreChoice, Stream,
-    StreamKind,
+    ConnectionId, ConnectionVisitor, Epoch, LiveConnection, MessageRules, Revision, Session,
+    StoreChoice, Stream, StreamKind,
 };
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoints, FormerConnections,
@@ -128,6 +128,12 @@ impl View for NodeView {
 
             Ok(users.iter().map(look_up).collect())
         })
+    }
+
+    fn visit_users(&self, users: &[&str], visit: &mut ConnectionVisitor<'_>) -> Option<Revision> {
+        let directory = self.state.read();
+        directory.visit_users(users, visit);
+        Some(directory.revision())
     }
 
     fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<SmallList<Endpoints>> {

@@ -56,6 +56,9 @@ pub struct Hello {
     pub push_bytes_max: usize,
     /// Monotonic clock of the carrier, in ms.
     pub clock: Option<u64>,
+    /// `false` on a stream without a session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session: Option<bool>,
 }
 
 /// Type of a frame of the carrier.

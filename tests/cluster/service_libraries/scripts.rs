@@ -19,22 +19,6 @@ async fn run_with_cluster(script: &mut Command) {
     .await;
 }
 
-/// Runs a script with a new cluster in which one gateway refuses large gathered requests.
-async fn run_with_mixed_cluster(script: &mut Command) {
-    let mut cluster = Cluster::start(1, 0).await;
-    cluster.start_steady_gateways(1).await;
-    cluster
-        .start_gateway_with("gw-2", &["--push-items-max=3"])
-        .await;
-    script.env("LIMITED_API", cluster.gateway("gw-2").api());
-    cluster.wait_ready().await;
-    run_with(
-        &cluster,
-        script.env("CLIENTS", cluster.gateway("gw-1").address("clients")),
-    )
-    .await;
-}
-
 async fn run_with(cluster: &Cluster, script: &mut Command) {
     script
         .env("API", cluster.node(1).api())
@@ -99,28 +83,6 @@ async fn a_call_in_node_avoids_closed_connections_and_keeps_its_context() {
         return;
     };
     run_with_cluster(Command::new("node").arg(folder.join("calls.js"))).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_gathers_concurrent_pushes() {
-    let Some(folder) = NODE.folder().await else {
-        return;
-    };
-    run_with_mixed_cluster(Command::new("node").arg(folder.join("gathering.js"))).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn python_gathers_concurrent_pushes() {
-    let Some(folder) = PYTHON.sources.folder().await else {
-        return;
-    };
-    let mut python = Command::new(folder.join(".venv/bin/python"));
-    run_with_mixed_cluster(
-        python
-            .arg(folder.join("tests/gathering.py"))
-            .env("PYTHONPATH", folder.join("src")),
-    )
-    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

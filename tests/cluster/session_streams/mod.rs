@@ -8,7 +8,6 @@ mod ends;
 mod libraries;
 mod listing;
 mod new_cluster;
-mod open_batches;
 mod order;
 pub mod process;
 mod processes;

@@ -2,7 +2,6 @@
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use serde::Serialize;
 use serde_json::value::RawValue;
 use switchboard_push::{PushRefused, PushReport, PushRequest, PushResult, StoredPush};
 use switchboard_wire::delivery::Receipt;
@@ -11,6 +10,7 @@ use switchboard_wire::peer::{Ack, ReplyError, TargetStatus};
 
 use crate::Error;
 use crate::answer::{self, RevisionHeaders};
+use crate::json_text::Json;
 
 /// Usual size of the answer to one push, in bytes.
 pub(super) const ANSWER_BYTES_USUAL: usize = 224;
@@ -24,7 +24,7 @@ pub(crate) struct CompletedPush<'a> {
 
 impl<'a> CompletedPush<'a> {
     /// Pairs a request with its report, or returns the error for its refusal.
-    pub(super) fn of(request: &'a PushRequest, result: &'a PushResult) -> Result<Self, Error> {
+    pub(crate) fn of(request: &'a PushRequest, result: &'a PushResult) -> Result<Self, Error> {
         let report = result.as_ref().map_err(Clone::clone)?;
         Ok(Self { request, report })
     }
@@ -82,31 +82,7 @@ pub(super) fn add_line(lines: &mut Vec<u8>, index: usize, item: Result<Completed
     *lines = json.0;
 }
 
-/// JSON text whose names and punctuation are literals. Serde would search each name for characters
-/// to escape, which takes a fifth of the time for a push in a batch.
-struct Json(Vec<u8>);
-
 impl Json {
-    fn raw(&mut self, text: &str) -> &mut Self {
-        self.0.extend_from_slice(text.as_bytes());
-        self
-    }
-
-    fn field(&mut self, before: &str, value: &(impl Serialize + ?Sized)) -> &mut Self {
-        serde_json::to_writer(&mut self.raw(before).0, value)
-            .expect("bodies of ours have a JSON form");
-        self
-    }
-
-    /// Like [`Self::field`], unless the value is its default.
-    fn flag<T: Serialize + Default + PartialEq>(&mut self, before: &str, value: &T) -> &mut Self {
-        if is_default(value) {
-            self
-        } else {
-            self.field(before, value)
-        }
-    }
-
     /// Adds the result of an item of a batch without its closing brace.
     fn item(&mut self, item: Result<CompletedPush<'_>, Error>, is_independent: bool) -> &mut Self {
         let is_stale = item.as_ref().is_ok_and(|pushed| pushed.report.is_stale);
@@ -225,10 +201,6 @@ fn reply_of(receipt: &Receipt) -> Result<Option<&RawValue>, ReplyError> {
             .map_err(|_| ReplyError::Invalid),
         Some(Err(error)) => Err(*error),
     }
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }
 
 pub(super) fn is_stale(pushed: &PushResult) -> bool {

@@ -10,7 +10,6 @@ use switchboard_wire::http::PushBatchAnswer;
 
 use super::answers::{self, CompletedPush, is_stale};
 use super::body::{PushAddress, PushBatch, PushBody, PushId, PushItem, key_of};
-use super::continuation::{self, Cursor, Items};
 use super::targets::{check_session, fallback_of, processes};
 use super::{IDEMPOTENCY, no_such_connection, result_lines, send};
 use crate::extract::body_budget::BodyShare;
@@ -27,9 +26,7 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Push, Reach::Request),
     description: "Each item has exactly one of `user`, `connection`, `topic` and `sessions_of`. The pushes to one \
                   connection arrive in order. With `independent` and `Accept: application/x-ndjson`, the \
-                  response has one line for each result, with its `index`, as soon as it is known. With \
-                  `Switchboard-Batch: open`, the response to items with `sessions_of` waits for no stalled \
-                  process, and has a `cursor` for a `continuation`.",
+                  response has one line for each result, with its `index`, as soon as it is known.",
     parameters: &[parameter::OF_PUSH, IDEMPOTENCY],
     body: Some(Content::borrowing::<PushBatch<'_>>(
         r#"{"items":[{"user":"alice","data":1},{"topic":"room:7","data":2}]}"#,
@@ -57,14 +54,12 @@ async fn batch(
     let key = key_of(request.headers()).map(<[u8]>::to_vec);
     let trace = request::trace(&request);
     let takes_lines = sse::accepts(request.headers(), NDJSON);
-    let may_stay_open = continuation::is_asked_for(request.headers());
     let share = request.extensions().get::<BodyShare>().cloned();
 
     let body = request::json_text(request, api.limits.push_batch_bytes_max, &api.limits).await?;
     let BatchItems {
         items,
         is_independent,
-        cursor,
     } = items_of(body.parse()?, key.is_some(), &api)?;
 
     if !is_independent && items.iter().any(|item| item.idempotency_key.is_some()) {
@@ -122,17 +117,6 @@ async fn batch(
         return Ok(Box::pin(result_lines::send(api, requests, checks, share)).await);
     }
 
-    let items = Items {
-        tenant: &caller.tenant,
-        checks: &checks,
-        requests: &requests,
-    };
-    if let Some(cursor) = cursor {
-        return Box::pin(continuation::resume(&api, cursor, items)).await;
-    }
-    if may_stay_open && let Some(response) = Box::pin(continuation::begin(&api, items)).await {
-        return Ok(response);
-    }
     Ok(send_whole(&api, &requests, checks, is_independent).await)
 }
 
@@ -161,30 +145,23 @@ struct BatchItems<'a> {
     items: Vec<PushItem<'a>>,
     /// Whether each item has its own idempotency key, and counts against the rate limit.
     is_independent: bool,
-    /// Open batch that the items continue.
-    cursor: Option<Cursor>,
 }
 
 /// Selects the list of a batch, and checks its length.
 fn items_of<'a>(batch: PushBatch<'a>, has_key: bool, api: &Api) -> Result<BatchItems<'a>, Error> {
     let is_independent = batch.independent.is_some();
-    let mut cursor = None;
-    let items = match (batch.items, batch.independent, batch.continuation) {
-        (Some(items), None, None) => items,
-        (None, Some(_), None) if has_key => {
+    let items = match (batch.items, batch.independent) {
+        (Some(items), None) => items,
+        (None, Some(_)) if has_key => {
             return Err(Error::bad_request(
                 "Idempotency-Key: independent pushes have a field `idempotency_key` each",
             ));
         }
-        (None, Some(items), None) => items,
-        (None, None, Some(continuation)) => {
-            cursor = Some(Cursor::parse(&continuation.cursor)?);
-            continuation.items
-        }
-        (None, None, None) => return Err(Error::bad_request("body: missing field `items`")),
-        _ => {
+        (None, Some(items)) => items,
+        (None, None) => return Err(Error::bad_request("body: missing field `items`")),
+        (Some(_), Some(_)) => {
             return Err(Error::bad_request(
-                "items, independent, continuation: a batch has exactly one of them",
+                "items, independent: a batch has exactly one of them",
             ));
         }
     };
@@ -205,7 +182,6 @@ fn items_of<'a>(batch: PushBatch<'a>, has_key: bool, api: &Api) -> Result<BatchI
     Ok(BatchItems {
         items,
         is_independent,
-        cursor,
     })
 }
 

@@ -195,19 +195,6 @@ pub(super) struct PushBatch<'a> {
     /// its own `status` in the answer.
     #[serde(borrow)]
     pub(super) independent: Option<Vec<PushItem<'a>>>,
-    /// Pushes that follow those of an open batch.
-    #[serde(borrow)]
-    pub(super) continuation: Option<BatchContinuation<'a>>,
-}
-
-/// Further pushes of an open batch.
-#[derive(Debug, Deserialize, JsonSchema)]
-pub(super) struct BatchContinuation<'a> {
-    /// `cursor` of the latest response.
-    pub(super) cursor: String,
-    /// Pushes with `sessions_of`, in order.
-    #[serde(borrow)]
-    pub(super) items: Vec<PushItem<'a>>,
 }
 
 impl StreamPush<'_> {

@@ -1,5 +1,5 @@
 //! Answer to independent pushes with one line for each, which leaves as soon as its result is
-//! known. A stalled receiver so delays no other caller of a library that gathers pushes.
+//! known. A stalled receiver so delays no other push of the batch.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -157,7 +157,6 @@ impl ServeLimits {
 }
 
 /// Listener that has accepted a request. Every request has it as an extension, in an [`Arc`].
-#[derive(Debug)]
 pub struct ListenerInfo {
     /// Address of the listener; `None` for a stream of [`serve_stream`].
     pub address: Option<SocketAddr>,
@@ -165,9 +164,25 @@ pub struct ListenerInfo {
     pub peer: SocketAddr,
     /// Cancelled when the listener shuts down, so that long answers end, too.
     pub stop: CancellationToken,
+    after_upgrade: Lock<Option<BoxFuture<'static, ()>>>,
+}
+
+impl std::fmt::Debug for ListenerInfo {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ListenerInfo")
+            .field("address", &self.address)
+            .field("peer", &self.peer)
+            .finish_non_exhaustive()
+    }
 }
 
 impl ListenerInfo {
+    /// Runs `work` after the upgrade of this connection. It counts as a running request, so a
+    /// listener that shuts down waits for it.
+    pub fn run_after_upgrade(&self, work: BoxFuture<'static, ()>) {
+        *self.after_upgrade.lock() = Some(work);
+    }
+
     /// Token that ends the answer to a request with these extensions.
     pub fn stop_of(extensions: &Extensions) -> CancellationToken {
         extensions
@@ -330,6 +345,7 @@ async fn connection(
         address: to,
         peer: from,
         stop: stop.clone(),
+        after_upgrade: Lock::default(),
     });
     let Some(from) = client_address(&mut socket, from, &limits, &stop).await else {
         return;
@@ -388,7 +404,7 @@ async fn connection(
             std::pin::Pin::new(&mut served).graceful_shutdown();
             tokio::select! {
                 biased;
-                ended = served => ended,
+                ended = &mut served => ended,
                 _ = taken() => return,
             }
         }
@@ -396,6 +412,13 @@ async fn connection(
 
     if let Err(error) = ended {
         tracing::debug!(%from, %error, "an HTTP connection ended early");
+    }
+
+    // An upgrade that has not happened fails only when its connection is gone.
+    drop(served);
+    let after_upgrade = listener.after_upgrade.lock().take();
+    if let Some(work) = after_upgrade {
+        work.await;
     }
 }
 
