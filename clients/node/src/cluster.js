@@ -4,8 +4,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { roundOver } from './addresses.js';
 import { Endpoint } from './endpoint.js';
 import { SwitchboardError, isTransient } from './errors.js';
-import { Gatherer } from './gathering.js';
+import { Multiplexer } from './multiplexer.js';
 import { keyIn } from './secret-file.js';
+
+/** @import { Request } from './endpoint.js' */
 
 /** First and longest pause after all processes have failed. */
 const PAUSE_MS = { first: 50, max: 2000 };
@@ -32,17 +34,20 @@ export const DEADLINE_MS = { call: 10_000, push: 20_000 };
  */
 
 /**
- * Request that is safe to repeat. `waitMs` is the time that it asks the cluster to wait. With an
- * `item`, its first attempt may share a request with other calls.
- * @typedef {import('./endpoint.js').Request & CallOptions
- *   & { waitMs?: number, isPush?: boolean, item?: import('./gathering.js').Item }} Call
+ * Lookup or push that a stream can carry. Its request is built only if an attempt needs it.
+ * @typedef {{ frame: import('./frames.js').Frame | undefined, route: () => Request }} Operation
+ */
+
+/**
+ * Request that is safe to repeat. `waitMs` is the time that it asks the cluster to wait.
+ * @typedef {(Request | Operation) & CallOptions & { waitMs?: number, isPush?: boolean }} Call
  */
 
 /** HTTP APIs of one cluster. */
 export class Cluster {
   #endpoints;
-  /** @type {Map<Endpoint, Gatherer>} */
-  #gatherers = new Map();
+  /** @type {Map<Endpoint, Multiplexer>} */
+  #multiplexers = new Map();
   #headers;
   #deadlineMs;
   #attemptMs;
@@ -56,9 +61,6 @@ export class Cluster {
     if (addresses.length === 0) throw new TypeError('apis: at least one URL is needed');
 
     this.#endpoints = addresses.map((address) => new Endpoint(address, ca, Boolean(key)));
-    for (const endpoint of this.#endpoints) {
-      this.#gatherers.set(endpoint, new Gatherer((request, withinMs) => this.send(endpoint, request, withinMs)));
-    }
 
     this.#headers = {
       'Content-Type': 'application/json',
@@ -67,6 +69,10 @@ export class Cluster {
       ...(app === undefined ? {} : { 'Switchboard-App': app }),
     };
     for (const [name, value] of Object.entries(this.#headers)) validateHeaderValue(name, value);
+
+    for (const endpoint of this.#endpoints) {
+      this.#multiplexers.set(endpoint, new Multiplexer(endpoint, this.#headers, (turn) => this.avoid(endpoint, turn)));
+    }
 
     this.#deadlineMs = deadlineMs;
     this.#attemptMs = attemptMs;
@@ -78,49 +84,39 @@ export class Cluster {
    * @returns {Promise<{ answer: any, lost: boolean }>} `lost`: an earlier attempt may have applied
    */
   async call(call) {
-    const { waitMs = 0, isPush, signal, item } = call;
+    const { waitMs = 0, isPush, signal } = call;
+    const frame = 'frame' in call && call.frame;
     const deadlineMs = call.deadlineMs ?? this.#deadlineMs ?? (isPush ? DEADLINE_MS.push : DEADLINE_MS.call);
-    const deadline = performance.now() + deadlineMs + waitMs;
-    const left = () => deadline - performance.now();
-    const firstMs = Math.min(deadlineMs, this.#attemptMs) + waitMs;
+    let now = performance.now();
+    const deadline = now + deadlineMs + waitMs;
 
-    const failures = new Failures();
+    /** @type {Failures | undefined} */
+    let failures;
     for (let round = 0; ; round++) {
       for (const endpoint of this.inTurn()) {
         const { turn } = endpoint.addresses;
-        const send = () => this.send(endpoint, call, Math.max(1, Math.min(left(), this.#attemptMs + waitMs)));
-        // A retry goes alone, so that the push that has failed a request can't fail the next one.
-        const gatherer = item && failures.isEmpty && this.#gatherers.get(endpoint);
+        const withinMs = Math.max(1, Math.min(deadline - now, this.#attemptMs + waitMs));
 
         try {
-          const answer = await (gatherer ? gatherer.send(item, firstMs, send) : send());
-          return { answer, lost: failures.lost };
+          const streamed = frame && this.#multiplexers.get(endpoint)?.send(frame, now, withinMs, signal);
+          let answer = streamed && (await streamed);
+          if (!answer) {
+            const restMs = streamed ? Math.max(1, now + withinMs - performance.now()) : withinMs;
+            answer = await this.send(endpoint, 'route' in call ? { ...call.route(), signal } : call, restMs);
+          }
+          return { answer, lost: failures?.lost ?? false };
         } catch (error) {
           if (isTransient(error)) this.avoid(endpoint, turn);
+          failures ??= new Failures();
           failures.add(endpoint.name, error);
         }
-        if (left() <= 0) throw failures.summary();
+
+        now = performance.now();
+        if (now >= deadline) throw failures.summary();
       }
 
-      const pauseMs = Math.max(backoff(round), failures.retryAfterMs);
-      if (pauseMs >= left()) throw failures.summary();
-      await pause(pauseMs, signal);
-      failures.retryAfterMs = 0;
-    }
-  }
-
-  /**
-   * Sends a request once. After a failure, the next request goes to another process.
-   * @param {import('./endpoint.js').Request} request
-   */
-  async attempt(request) {
-    const endpoint = /** @type {Endpoint} */ (this.#endpoints[this.#preferred]);
-    const { turn } = endpoint.addresses;
-    try {
-      return await this.send(endpoint, request, this.#attemptMs);
-    } catch (error) {
-      if (isTransient(error)) this.avoid(endpoint, turn);
-      throw error;
+      await /** @type {Failures} */ (failures).pause(round, deadline - now, signal);
+      now = performance.now();
     }
   }
 
@@ -140,6 +136,7 @@ export class Cluster {
   close() {
     this.#closing.abort();
     for (const endpoint of this.#endpoints) endpoint.close();
+    for (const multiplexer of this.#multiplexers.values()) multiplexer.close();
   }
 
   /** Headers of every request. */
@@ -169,7 +166,7 @@ export class Cluster {
 
   /**
    * @param {Endpoint} endpoint
-   * @param {import('./endpoint.js').Request} request
+   * @param {Request} request
    * @param {number} withinMs
    */
   send(endpoint, request, withinMs) {
@@ -196,10 +193,6 @@ class Failures {
   /** @type {Map<string, string>} */
   #reasons = new Map();
 
-  get isEmpty() {
-    return this.#reasons.size === 0;
-  }
-
   /**
    * Notes a failure, and throws if another attempt is of no use.
    * @param {string} name
@@ -213,6 +206,20 @@ class Failures {
 
     this.lost ||= error.code === 'unknown';
     this.retryAfterMs = Math.max(this.retryAfterMs, error.retryAfterMs ?? 0);
+  }
+
+  /**
+   * Waits for the next round, and throws if no time would be left for it.
+   * @param {number} round
+   * @param {number} leftMs
+   * @param {AbortSignal | undefined} signal
+   */
+  async pause(round, leftMs, signal) {
+    const pauseMs = Math.max(backoff(round), this.retryAfterMs);
+    if (pauseMs >= leftMs) throw this.summary();
+
+    await pause(pauseMs, signal);
+    this.retryAfterMs = 0;
   }
 
   summary() {

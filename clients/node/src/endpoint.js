@@ -24,8 +24,6 @@ const SILENCE_MS = 20_000;
  * @property {Record<string, string>} [headers]
  * @property {boolean} [changes] whether the request can have an effect
  * @property {boolean} [streams] whether the result is the open response instead of its JSON
- * @property {(value: any) => void} [onLine] takes the JSON of each line of a successful response
- *   as it arrives, in place of a result
  * @property {number} [connectMs] time for getting a connection, if less than that of the request
  * @property {AbortSignal} [signal]
  */
@@ -55,6 +53,7 @@ export class Endpoint {
     this.#origin = { protocol, hostname, port, auth };
 
     this.host = hostname ?? '';
+    this.ca = ca;
     /** Whether requests have credentials, and no TLS. */
     this.isPrivateOnly = protocol === 'http:' && (hasKey || Boolean(auth));
     // Node calls no `lookup` for an address.
@@ -75,7 +74,7 @@ export class Endpoint {
    * @param {number} withinMs
    * @returns {Promise<any>}
    */
-  async send({ path, method, body, headers, changes = false, streams, onLine, connectMs, signal }, withinMs) {
+  async send({ path, method, body, headers, changes = false, streams, connectMs, signal }, withinMs) {
     signal?.throwIfAborted();
 
     const { lookup, pool, turn } = this.addresses;
@@ -109,7 +108,6 @@ export class Endpoint {
         request.on('response', resolve).on('error', reject).end(body);
       });
 
-      if (onLine && response.statusCode === 200) return await readLines(response, onLine);
       if (!streams || response.statusCode !== 200) return await read(response, changes);
       request.setTimeout(SILENCE_MS, abort);
       return response;
@@ -179,22 +177,6 @@ async function read(response, changes) {
 
   const retryAfterMs = Number(headers['retry-after']) * 1000 || undefined;
   throw errorOf(errorBody(status, body), changes, { status, retryAfterMs });
-}
-
-/**
- * @param {http.IncomingMessage} response
- * @param {(value: any) => void} onLine
- */
-async function readLines(response, onLine) {
-  let rest = '';
-  for await (const part of response.setEncoding('utf8')) {
-    const lines = part.split('\n');
-    lines[0] = rest + lines[0];
-    rest = lines.pop();
-    for (const line of lines) onLine(JSON.parse(line));
-  }
-
-  if (rest) onLine(JSON.parse(rest));
 }
 
 /**

@@ -47,7 +47,7 @@ export { WebhookVerifier } from './webhooks.js';
  * @typedef {import('./registry/registration.js').RegisterOptions} RegisterOptions
  * @typedef {import('./registry/registration.js').Registration} Registration
  * @typedef {import('./registry/registry.js').RegistrySettings} RegistrySettings
- * @typedef {import('./registry/trace.js').Trace} Trace
+ * @typedef {import('./trace.js').Trace} Trace
  * @typedef {import('./service.js').Connection} Connection
  * @typedef {import('./service.js').ReadOptions} ReadOptions
  * @typedef {import('./service.js').Topic} Topic

@@ -3,9 +3,9 @@ import { randomUUID } from 'node:crypto';
 import { banBody, logoutBody } from './access.js';
 import { callClient } from './calls.js';
 import { Cluster } from './cluster.js';
-import { camelCased, json, query, segment } from './encoding.js';
+import { camelCased, json, nameText, query, segment } from './encoding.js';
 import { SwitchboardError } from './errors.js';
-import { itemOf } from './gathering.js';
+import { lookupFrame, pushFrame } from './frames.js';
 import { memberRuleBody, memberRuleOf, ruleTopicsOf, topicUsersOf, userTopicsOf } from './members.js';
 import { ruleBody, ruleOf } from './message-rules.js';
 import { readMessages } from './messages.js';
@@ -20,7 +20,6 @@ import { Watch } from './watch.js';
  * @import { Ban, BanOptions, BanResult, Logout, LogoutOptions } from './access.js'
  * @import { CallResult, ConnectionCallOptions, UserCallOptions } from './calls.js'
  * @import { CallOptions, ClusterSettings } from './cluster.js'
- * @import { Receiver } from './gathering.js'
  * @import { MemberRule, MemberRuleOptions, RuleTopics, TopicUsers, UserTopics } from './members.js'
  * @import { MessageRule, MessageRuleOptions } from './message-rules.js'
  * @import { MessageRange } from './messages.js'
@@ -95,6 +94,15 @@ import { Watch } from './watch.js';
  * @property {number} [timeoutMs] maximum wait until the connections are gone; default 2,000
  */
 
+/**
+ * Receivers of a push: the path of their route, and the field that a frame has in its place, as
+ * JSON with a comma before it. A push without that `field` has no frame.
+ * @typedef {{ path: () => string, field?: string }} Receivers
+ */
+
+/** @type {Receivers} */
+const EVERYBODY = { path: () => '/v1/broadcast', field: ',"all":true' };
+
 /** Members of a topic, or bans, in one request. */
 const PAGE = 1000;
 
@@ -118,7 +126,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async pushToUser(user, push, options) {
-    return this.#pushOne({ kind: 'user', name: userName(user) }, push, options);
+    return this.#pushOne(receiver('user', userName(user)), push, options);
   }
 
   /**
@@ -128,7 +136,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async pushToConnection(connection, push, options) {
-    return this.#pushOne({ kind: 'connection', name: connection }, push, options);
+    return this.#pushOne(receiver('connection', connection), push, options);
   }
 
   /**
@@ -138,7 +146,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async pushToTopic(topic, push, options) {
-    return this.#pushOne({ kind: 'topic', name: topic }, push, options);
+    return this.#pushOne(receiver('topic', topic), push, options);
   }
 
   /**
@@ -150,7 +158,9 @@ export class Service {
    */
   async pushToTopics(topics, push, options) {
     checkPush(push, options, NAMES.pushToList);
-    const pushed = await this.#push('/v1/topics:push', { topics, ...pushBody(push) }, push.timeoutMs, options);
+    // The body names the topics.
+    const receivers = { path: () => '/v1/topics:push', field: Array.isArray(topics) ? '' : undefined };
+    const pushed = await this.#push(receivers, { topics, ...pushBody(push) }, push.timeoutMs, options);
     return 'outcome' in pushed ? pushed : pushResult(pushed.answer, pushed);
   }
 
@@ -162,9 +172,7 @@ export class Service {
    * @returns {Promise<PushResult>}
    */
   async pushToSession(session, push, options) {
-    checkPush(push, options, NAMES.push);
-    const pushed = await this.#push(`/v1/sessions/${segment(session)}/push`, pushBody(push), push.timeoutMs, options);
-    return 'outcome' in pushed ? pushed : pushResult(pushed.answer, pushed);
+    return this.#pushOne(receiver('session', session), push, options);
   }
 
   /**
@@ -173,7 +181,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async broadcast(push, options) {
-    return this.#pushOne(undefined, push, options);
+    return this.#pushOne(EVERYBODY, push, options);
   }
 
   /**
@@ -190,7 +198,7 @@ export class Service {
     // The result for an object is under its text.
     const keys = users.map((user) => (typeof user === 'object' ? /** @type {U} */ (userName(user)) : user));
 
-    const pushed = await this.#push('/v1/users:push', body, push.timeoutMs, options);
+    const pushed = await this.#push({ path: () => '/v1/users:push' }, body, push.timeoutMs, options);
     if ('outcome' in pushed) return byUser(keys, () => pushed);
 
     const { answer } = pushed;
@@ -215,7 +223,7 @@ export class Service {
     });
 
     const waitMs = items.reduce((longest, { timeoutMs = 0 }) => Math.max(longest, timeoutMs), 0);
-    const pushed = await this.#push('/v1/push:batch', { items: items.map(body) }, waitMs, options);
+    const pushed = await this.#push({ path: () => '/v1/push:batch' }, { items: items.map(body) }, waitMs, options);
     if ('outcome' in pushed) return items.map(() => pushed);
 
     const { results, stale } = pushed.answer;
@@ -290,7 +298,7 @@ export class Service {
    * @returns {Promise<User>}
    */
   async user(user, options) {
-    return userOf(await this.#read(userPath(user), options));
+    return userOf((await this.#lookUp('user', userName(user), options)).answer);
   }
 
   /**
@@ -301,9 +309,8 @@ export class Service {
    * @returns {Promise<Map<UserKey<U>, User>>}
    */
   async users(users, options) {
-    const body = { users: userNames(users) };
-    const { users: found, revision } = await this.#read('/v1/users:lookup', options, { body });
-    return byUser(users, (name) => userOf({ ...found[name], revision }));
+    const { users: found, revision } = (await this.#lookUp('users', userNames(users), options)).answer;
+    return byUser(users, (name) => Object.assign(userOf(found[name]), { revision }));
   }
 
   /**
@@ -314,7 +321,7 @@ export class Service {
    */
   async connection(id, options) {
     try {
-      return camelCased(await this.#read(`/v1/connections/${segment(id)}`, options));
+      return camelCased((await this.#lookUp('connection', id, options)).answer);
     } catch (error) {
       if (error instanceof SwitchboardError && 'as_of_revision' in error.body) return undefined;
       throw error;
@@ -328,7 +335,7 @@ export class Service {
    * @returns {Promise<Topic>}
    */
   async topic(topic, options) {
-    return camelCased(await this.#read(`/v1/topics/${segment(topic)}`, options));
+    return camelCased((await this.#lookUp('topic', topic, options)).answer);
   }
 
   /**
@@ -565,40 +572,40 @@ export class Service {
   }
 
   /**
-   * @param {Receiver | undefined} receiver none for everybody
+   * @param {Receivers} receivers
    * @param {Push} push
    * @param {PushOptions | undefined} options
    * @returns {Promise<PushResult>}
    */
-  async #pushOne(receiver, push, options) {
-    const path = receiver ? `/v1/${receiver.kind}s/${segment(receiver.name)}/push` : '/v1/broadcast';
+  async #pushOne(receivers, push, options) {
     checkPush(push, options, NAMES.push);
-    const pushed = await this.#push(path, pushBody(push), push.timeoutMs, options, receiver);
+    const pushed = await this.#push(receivers, pushBody(push), push.timeoutMs, options);
     return 'outcome' in pushed ? pushed : pushResult(pushed.answer, pushed);
   }
 
   /**
    * Sends all attempts of a push with one key. Throws if the cluster refuses the request.
-   * @param {string} path
-   * @param {object} body
+   * @param {Receivers} receivers
+   * @param {object} fields
    * @param {number | undefined} waitMs
    * @param {PushOptions} [options]
-   * @param {Receiver} [receiver] of a push that may share a request
    * @returns {Promise<(Attempts & { answer: any }) | Offline | Unsettled>}
    */
-  async #push(path, body, waitMs, options = {}, receiver) {
+  async #push({ path, field }, fields, waitMs, options = {}) {
     const { idempotencyKey = randomUUID(), deadlineMs, signal } = options;
-    // Node writes a header as Latin-1, and other callers of the API write UTF-8.
-    const headers = { 'Idempotency-Key': Buffer.from(idempotencyKey).toString('latin1') };
-    const parts = { body: json(body), query: query(freshness(options)), idempotencyKey, signal };
-    const item = receiver && itemOf(receiver, body, parts);
-    const request = { method: 'POST', path: path + parts.query, body: parts.body, headers, item };
+    const body = JSON.stringify(fields);
+    const search = query(freshness(options));
+
+    const frame = field === undefined ? undefined : pushFrame(body, field, search, idempotencyKey);
+    const route = () => {
+      // Node writes a header as Latin-1, and other callers of the API write UTF-8.
+      const headers = { 'Idempotency-Key': Buffer.from(idempotencyKey).toString('latin1') };
+      return { method: 'POST', path: path() + search, body: Buffer.from(body), headers, changes: true };
+    };
 
     try {
-      return {
-        ...(await this.#cluster.call({ ...request, changes: true, isPush: true, waitMs, deadlineMs, signal })),
-        idempotencyKey,
-      };
+      const { answer, lost } = await this.#cluster.call({ frame, route, deadlineMs, signal, isPush: true, waitMs });
+      return { answer, lost, idempotencyKey };
     } catch (error) {
       if (!(error instanceof SwitchboardError)) throw error;
       const result = errorResult(error, { idempotencyKey, lost: false });
@@ -608,16 +615,36 @@ export class Service {
   }
 
   /**
+   * @param {'user' | 'users' | 'connection' | 'topic'} kind
+   * @param {any} name for `users` a list
+   * @param {ReadOptions} [options]
+   */
+  #lookUp(kind, name, options = {}) {
+    const object = kind === 'users' ? name : nameText(name);
+    checkNames(options, NAMES.read);
+
+    const body = `{"${kind}":${JSON.stringify(object)}}`;
+    const search = query(freshness(options));
+    const route = () =>
+      kind === 'users'
+        ? { method: 'POST', path: `/v1/users:lookup${search}`, body: Buffer.from(body) }
+        : { path: `/v1/${kind}s/${segment(object)}${search}` };
+
+    const { deadlineMs, signal } = options;
+    return this.#cluster.call({ frame: lookupFrame(body, search), route, deadlineMs, signal });
+  }
+
+  /**
    * @param {string} path
    * @param {ReadOptions} [options]
-   * @param {{ body?: object, parameters?: Record<string, string | number | undefined> }} [more]
+   * @param {Record<string, string | number | undefined>} [parameters]
    */
-  async #read(path, options = {}, { body, parameters } = {}) {
+  async #read(path, options = {}, parameters = {}) {
     checkNames(options, NAMES.read);
 
     const { deadlineMs, signal } = options;
     const request = { path: path + query({ ...freshness(options), ...parameters }), deadlineMs, signal };
-    return (await this.#cluster.call(body ? { ...request, method: 'POST', body: json(body) } : request)).answer;
+    return (await this.#cluster.call(request)).answer;
   }
 
   /**
@@ -630,7 +657,7 @@ export class Service {
     /** @type {string | undefined} */
     let cursor;
     do {
-      const page = await this.#read(path, options, { parameters: { ...filters, limit: PAGE, cursor } });
+      const page = await this.#read(path, options, { ...filters, limit: PAGE, cursor });
       yield page;
       cursor = page.next_cursor;
     } while (cursor);
@@ -643,7 +670,7 @@ export class Service {
   #messages(path, options = {}) {
     checkNames(options, NAMES.range);
     const { deadlineMs, signal, ...range } = options;
-    return readMessages((page) => this.#read(path, { deadlineMs, signal }, { parameters: { ...page } }), range);
+    return readMessages((page) => this.#read(path, { deadlineMs, signal }, { ...page }), range);
   }
 
   /**
@@ -707,6 +734,16 @@ function checkRule(name, rule, names) {
   checkNames(rule, names, (option) => option === 'name' && Object(rule).name === name);
 }
 
+/**
+ * @param {'user' | 'connection' | 'topic' | 'session'} kind
+ * @param {string} name
+ * @returns {Receivers}
+ */
+function receiver(kind, name) {
+  const text = nameText(name);
+  return { path: () => `/v1/${kind}s/${segment(text)}/push`, field: `,"${kind}":${JSON.stringify(text)}` };
+}
+
 /** @param {UserId} user */
 function userPath(user) {
   return `/v1/users/${segment(userName(user))}`;
@@ -722,6 +759,11 @@ function freshness({ consistency, minRevision, maxStaleMs }) {
  * @returns {User}
  */
 function userOf(body) {
-  const connections = body.connections.map((/** @type {object} */ one) => ({ ...camelCased(one), user: body.user }));
-  return { ...camelCased(body), connections };
+  const user = camelCased(body);
+  user.connections = body.connections.map((/** @type {object} */ one) => {
+    const connection = camelCased(one);
+    connection.user = body.user;
+    return connection;
+  });
+  return user;
 }

@@ -4,14 +4,11 @@ import { spawn } from 'node:child_process';
 import { randomInt, randomUUID } from 'node:crypto';
 import dns from 'node:dns';
 import { once } from 'node:events';
-import { mkdtemp, readFile, readdir, rm } from 'node:fs/promises';
 import net, { connect, createServer } from 'node:net';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { test } from 'node:test';
 import { Registry, Service } from 'switchboard-service';
 import { LIMIT, PATIENCE_MS, apis, connectClient, eventually } from './testbed.js';
-import { openRegistry, range, service, untilOutcome } from './testbed.js';
+import { openRegistry, openSecureCluster, openService, range, service, untilOutcome } from './testbed.js';
 
 /**
  * @import { AddressInfo, Socket } from 'node:net'
@@ -120,16 +117,6 @@ async function openName(t, count) {
 }
 
 /**
- * @param {TestContext} t
- * @param {import('switchboard-service').ClusterSettings} settings
- */
-function openService(t, settings) {
-  const own = new Service(settings);
-  t.after(() => own.close());
-  return own;
-}
-
-/**
  * Makes each host silent at its first connection, until only one is left.
  * @param {Host[]} hosts
  */
@@ -152,31 +139,6 @@ function setAutoSelection(t, isOn) {
   const wasOn = net.getDefaultAutoSelectFamily();
   net.setDefaultAutoSelectFamily(isOn);
   t.after(() => net.setDefaultAutoSelectFamily(wasOn));
-}
-
-/**
- * Starts a cluster whose certificate has the name `localhost`, and no address of a `Host`.
- * @param {TestContext} t
- */
-async function openSecureCluster(t) {
-  const parent = await mkdtemp(join(tmpdir(), 'secure-'));
-  const flags = ['dev', '--secure', '--ports=auto', '--directories=1', '--gateways=1', '--lease=60s'];
-  const env = { TMPDIR: parent };
-  const cluster = spawn(`${process.env.SWITCHBOARD_PROGRAM}`, flags, { env, stdio: ['ignore', 'pipe', 'ignore'] });
-  const exited = once(cluster, 'exit');
-  t.after(async () => {
-    cluster.kill();
-    await exited;
-    await rm(parent, { recursive: true, force: true });
-  });
-
-  let output = '';
-  cluster.stdout.on('data', (bytes) => (output += bytes));
-  const api = await eventually(() => JSON.parse(`${output.match(/^{.*/m)}`).gateways[0].api);
-
-  const folder = (await readdir(parent)).find((name) => name.startsWith('switchboard-dev-'));
-  const read = (/** @type {string} */ name) => readFile(`${parent}/${folder}/credentials/${name}`, 'utf8');
-  return { api: `https://${api}`, key: await read('key'), ca: await read('ca.pem') };
 }
 
 function collectGarbage() {
@@ -211,6 +173,24 @@ test('concurrent requests and a watch get past silent addresses', LIMIT, async (
 
   assert.equal(event.done, false);
   assert.ok(states.every(({ online }) => online));
+});
+
+test('the stream of a service leaves an address that has fallen silent', LIMIT, async (t) => {
+  const { url, hosts } = await openName(t, 2);
+  const own = openService(t, { apis: url, ...HASTY });
+  /** @param {Host[]} candidates */
+  const findCarrier = (candidates) =>
+    eventually(async () => {
+      await own.user('nobody');
+      const host = candidates.find(({ responses }) => responses.includes('"type":"response"'));
+      return host ?? assert.fail('no stream has carried a lookup');
+    });
+
+  const carrier = await findCarrier(hosts);
+  carrier.serve = () => {};
+  for (const socket of carrier.sockets) socket.unpipe();
+
+  await findCarrier(hosts.filter((host) => host !== carrier));
 });
 
 test('a call that one address refuses goes to all others', LIMIT, async (t) => {

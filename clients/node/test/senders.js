@@ -2,35 +2,12 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
-import { createServer } from 'node:http';
-import { text } from 'node:stream/consumers';
 import { test } from 'node:test';
 import { Emitter } from 'switchboard-service/socket.io';
-import { adapterOf, connect, listen, openReadyServer } from './socket-io-testbed.js';
+import { adapterOf, connect, openReadyServer } from './socket-io-testbed.js';
 import { LIMIT, apis, connectClient, eventually, openRegistry, openRelay, range, service } from './testbed.js';
 
 /** @import { TestContext } from 'node:test' */
-
-/**
- * Balancer that takes the gateways in turn, and buffers their responses.
- * @param {TestContext} t
- */
-async function openBalancer(t) {
-  const balancer = { url: '', requests: 0, losesResponse: false };
-  const server = createServer(async (request, response) => {
-    const url = `${apis[balancer.requests++ % apis.length]}${request.url}`;
-    const headers = /** @type {Record<string, string>} */ (request.headers);
-    const answer = await fetch(url, { method: 'POST', headers, body: await text(request) });
-
-    const status = balancer.losesResponse ? 502 : answer.status;
-    balancer.losesResponse = false;
-    response.writeHead(status).end(await answer.text());
-  });
-
-  t.after(() => server.close().closeAllConnections());
-  balancer.url = await listen(server);
-  return balancer;
-}
 
 /**
  * Room with a healthy member, and one whose server has just lost its proxy.
@@ -56,11 +33,11 @@ async function openSplitRoom(t) {
 }
 
 for (const losesResponse of [false, true]) {
-  const name = `an emitter passes a server that is away, and keeps the order${losesResponse ? ' after a 502' : ''}`;
+  const name = `an emitter passes a server that is away, and keeps the order${losesResponse ? ' after a lost stream' : ''}`;
 
   test(name, LIMIT, async (t) => {
-    const balancer = await openBalancer(t);
-    const emitter = new Emitter({ apis: balancer.url, targeted: 't:*' });
+    const relay = await openRelay(t);
+    const emitter = new Emitter({ apis: [relay.url, `${apis[1]}`], targeted: 't:*' });
     const { room, healthy, away, mend } = await openSplitRoom(t);
 
     for (const number of range(4)) {
@@ -69,8 +46,13 @@ for (const losesResponse of [false, true]) {
     }
     const { queuedMessages } = emitter.status();
 
-    balancer.losesResponse = losesResponse;
+    relay.dropsAnswers = losesResponse;
     emitter.to(room).emit('n', 4);
+    if (losesResponse) {
+      await once(/** @type {any} */ (healthy.socket), 'n');
+      relay.refuses = true;
+      relay.cut();
+    }
     await Promise.all([mend(), emitter.close()]);
 
     assert.equal(queuedMessages, 4, 'an emit has waited for the result of an earlier one');
@@ -82,7 +64,7 @@ for (const losesResponse of [false, true]) {
   });
 }
 
-test('gathered pushes have their results before one for a server that is away', LIMIT, async (t) => {
+test('concurrent pushes have their results before one for a server that is away', LIMIT, async (t) => {
   const { room, mend } = await openSplitRoom(t);
 
   const stalled = service.pushToUser(`${room}-away`, { data: 1 });

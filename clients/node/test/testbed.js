@@ -1,7 +1,11 @@
 /** Registries, clients and waits for the tests of `with-cluster`. */
 import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { mkdtemp, readFile, readdir, rm } from 'node:fs/promises';
 import { connect, createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { after } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Registry, Service } from 'switchboard-service';
@@ -31,7 +35,9 @@ after(() => service.close());
 
 /**
  * Waits until a check passes without an exception.
- * @param {() => unknown} check
+ * @template T
+ * @param {() => T | Promise<T>} check
+ * @returns {Promise<T>}
  */
 export async function eventually(check) {
   for (const began = performance.now(); ; ) {
@@ -59,6 +65,51 @@ export function untilOutcome(outcome, send) {
     assert.equal(result.outcome, outcome, JSON.stringify(result));
     return result;
   });
+}
+
+/**
+ * Service that ends with the test.
+ * @param {TestContext} t
+ * @param {import('switchboard-service').ClusterSettings} settings
+ */
+export function openService(t, settings) {
+  const own = new Service(settings);
+  t.after(() => own.close());
+  return own;
+}
+
+/**
+ * Starts the program, and waits until it prints its addresses.
+ * @param {TestContext} t
+ * @param {string} flags
+ */
+export async function startProgram(t, flags) {
+  const folder = await mkdtemp(join(tmpdir(), 'program-'));
+  const env = { TMPDIR: folder };
+  const child = spawn(`${process.env.SWITCHBOARD_PROGRAM}`, flags.split(' '), { env, stdio: ['ignore', 'pipe', 'ignore'] });
+  const exited = once(child, 'exit');
+  t.after(async () => {
+    child.kill('SIGKILL');
+    await exited;
+    await rm(folder, { recursive: true, force: true });
+  });
+
+  let output = '';
+  child.stdout.on('data', (bytes) => (output += bytes));
+  const addresses = await eventually(() => JSON.parse(output.match(/^{.*/m)?.[0] ?? ''));
+  return { child, exited, folder, addresses };
+}
+
+/**
+ * Starts a cluster with keys. Its certificate is for `localhost` and `127.0.0.1`.
+ * @param {TestContext} t
+ */
+export async function openSecureCluster(t) {
+  const { folder, addresses } = await startProgram(t, 'dev --secure --ports=auto --directories=1 --gateways=1 --lease=60s');
+
+  const state = (await readdir(folder)).find((name) => name.startsWith('switchboard-dev-'));
+  const read = (/** @type {string} */ name) => readFile(`${folder}/${state}/credentials/${name}`, 'utf8');
+  return { api: `https://${addresses.gateways[0].api}`, key: await read('key'), ca: await read('ca.pem') };
 }
 
 /**

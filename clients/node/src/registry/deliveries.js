@@ -1,11 +1,11 @@
 /** Writes of pushes to the sockets of a process: once, and within the time of the push. */
 import { setMaxListeners } from 'node:events';
-import { boundedJson, depthError } from './bun.js';
+import { boundedJson, depthError } from '../bun.js';
 import { RecentWrites, WRITTEN, fingerprintOf } from './recent-writes.js';
 
 /**
  * @import { IncomingCall } from './open-calls.js'
- * @import { Trace } from './trace.js'
+ * @import { Trace } from '../trace.js'
  */
 
 /** Default `timeout_ms` of a delivery: 2 s, less the way back. */

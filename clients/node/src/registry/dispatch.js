@@ -1,6 +1,6 @@
 /** Dispatch of what the cluster delivers to a process: pushes, calls, notices and releases. */
 import { Deliveries, isSlow } from './deliveries.js';
-import { withTrace } from './trace.js';
+import { withTrace } from '../trace.js';
 
 /**
  * @import { Message, Receipt, Receiver } from './deliveries.js'

@@ -1,7 +1,7 @@
 /** Calls that a custom gateway has passed to its sockets, and that wait for their answers. */
 import { HandlerError } from '../errors.js';
-import { boundedJson, depthError } from './bun.js';
-import { withTrace } from './trace.js';
+import { boundedJson, depthError } from '../bun.js';
+import { withTrace } from '../trace.js';
 
 /** Maximum open calls of one socket, as in the gateways of Switchboard. */
 const PER_SOCKET_MAX = 512;
@@ -14,7 +14,7 @@ const PER_SOCKET_MAX = 512;
  * @property {unknown} data
  * @property {number} timeoutMs time for the answer
  * @property {number} granted revision at which the connection was granted
- * @property {import('./trace.js').Trace} [trace] trace context of the caller
+ * @property {import('../trace.js').Trace} [trace] trace context of the caller
  */
 
 /**

@@ -2,7 +2,7 @@
  * Memory of the pushes that their senders may repeat, so that each is written once. It holds numbers
  * only: an object for each push would cost the garbage collector more than the write costs.
  */
-import { boundedJson } from './bun.js';
+import { boundedJson } from '../bun.js';
 
 /** @import { Message, Outcome, Receipt } from './deliveries.js' */
 

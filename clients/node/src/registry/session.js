@@ -5,7 +5,7 @@
  * close. A failed request is sent again, so no change is lost, and none takes effect twice.
  */
 import { SwitchboardError } from '../errors.js';
-import { setLoopTimeout } from './loop-timeout.js';
+import { setLoopTimeout } from '../loop-timeout.js';
 import { Members } from './members.js';
 import { SocketsByUser, isLate, isTakeover } from './takeovers.js';
 import { Topics } from './topics.js';

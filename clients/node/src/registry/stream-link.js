@@ -3,12 +3,13 @@
  * looks for another carrier while that stream is in doubt.
  */
 import { Addresses, roundOver } from '../addresses.js';
+import { loadWebSocket } from '../bun.js';
 import { backoff } from '../cluster.js';
 import { json } from '../encoding.js';
 import { describe } from '../endpoint.js';
 import { SwitchboardError, errorOf, isTransient, refusesKey } from '../errors.js';
-import { loadWebSocket } from './bun.js';
-import { setLoopTimeout } from './loop-timeout.js';
+import { setLoopTimeout } from '../loop-timeout.js';
+import { OPEN_MS, SOCKET_OPTIONS } from '../stream.js';
 import { answerQuery } from './queries.js';
 import { RETRY_MS } from './session.js';
 import { SessionStream } from './session-stream.js';
@@ -25,9 +26,6 @@ import { StreamPushes } from './stream-pushes.js';
  * @import { StreamHandlers } from './session-stream.js'
  * @import { Handshake, StreamTarget } from './spare-handshakes.js'
  */
-
-/** Time for the WebSocket and the first frame, in the first round and in a spare handshake. */
-const OPEN_MS = 1000;
 
 /** Time for an `attach` in the first round, and at the end for the open pushes and the `end`. */
 const REQUEST_MS = 2000;
@@ -99,8 +97,7 @@ export class StreamLink {
     this.#cluster = cluster;
     this.#identity = identity;
     this.#reattachMs = reattachMs;
-    // A response has the replies of any number of clients, so its size has no limit.
-    this.#options = { headers, ca, maxPayload: 0, perMessageDeflate: false, skipUTF8Validation: true };
+    this.#options = { ...SOCKET_OPTIONS, headers, ca };
     this.#targets = cluster.endpoints.map((endpoint) => ({ endpoint, addresses: new Addresses(endpoint.isPrivateOnly) }));
     this.#next = Math.floor(Math.random() * this.#targets.length);
     this.#pushes = new StreamPushes(log, cluster);

@@ -1,17 +1,17 @@
-/** Pushes of a process on its session stream: in order, bounded, and again after a lost stream. */
+/** Pushes of a process on its stream: in order, bounded, and again after a lost stream. */
 import { randomBytes } from 'node:crypto';
 import { DEADLINE_MS } from '../cluster.js';
 import { SwitchboardError, errorOf, isTransient } from '../errors.js';
 import { PushQueue } from '../push-queue.js';
 import { copyOfBytes, errorResult, pushResult, pushTerms } from '../pushes.js';
+import { ENVELOPE_BYTES } from '../stream.js';
 import { LostPushes } from './lost-pushes.js';
-import { ENVELOPE_BYTES } from './session-stream.js';
 
 /**
  * @import { Cluster } from '../cluster.js'
  * @import { Push, PushOptions, PushResult, Target } from '../pushes.js'
+ * @import { Stream } from '../stream.js'
  * @import { Log } from './log.js'
- * @import { SessionStream } from './session-stream.js'
  */
 
 /** Limits of the pushes that wait for the stream. */
@@ -41,9 +41,12 @@ const LATE = 504;
  * @property {number} payloadBytes size as the limit of the carrier counts it
  * @property {number} bytes
  * @property {string} idempotencyKey
- * @property {number | undefined} began time of the call, if later subscribers could get the push
+ * @property {string} envelope fields beside the `type` of its frame
  * @property {number} deadline
  * @property {boolean} lost whether a stream has closed without its response
+ * @property {number} serial number of its latest frame
+ * @property {SwitchboardError | undefined} bounce refusal by a carrier that is leaving, after which
+ *   the push waits for the next stream
  * @property {boolean} isSettled
  * @property {(result: PushResult) => void} resolve
  * @property {(error: unknown) => void} reject
@@ -55,21 +58,21 @@ export class EncodedPush {
   /**
    * @param {string} fields with the receiver, and without braces
    * @param {string | Buffer} data JSON, or a binary payload
-   * @param {number} [began] time of its newest message
+   * @param {string} [envelope] fields beside the `type` of its frame, with a comma before each
    */
-  constructor(fields, data, began) {
+  constructor(fields, data, envelope = '') {
     this.fields = fields;
     this.data = data;
-    this.began = began;
+    this.envelope = envelope;
   }
 }
 
 export class StreamPushes {
   #log;
   #losses;
-  /** Stream for further pushes. @type {SessionStream | undefined} */
+  /** Stream for further pushes. @type {Stream | undefined} */
   #stream;
-  /** Stream that has the open pushes. @type {SessionStream | undefined} */
+  /** Stream that has the open pushes. @type {Stream | undefined} */
   #carrying;
   /** @type {PushQueue<PendingPush>} */
   #queue = new PushQueue(QUEUE_MAX);
@@ -80,9 +83,12 @@ export class StreamPushes {
   #open = /** @type {PendingPush[]} */ ([]);
   #keyPrefix = randomBytes(12).toString('base64url');
   #keys = 0;
+  #serial = 0;
+  /** Highest serial of a push that has its response, and has not bounced. */
+  #answeredSerial = 0;
   #unsettled = 0;
   #unsettledBytes = 0;
-  /** @type {NodeJS.Timeout | undefined} */
+  /** Timer that also keeps the process alive for the pushes. @type {NodeJS.Timeout | undefined} */
   #sweeper;
   #sweepAt = Infinity;
   #onIdle = () => {};
@@ -98,6 +104,19 @@ export class StreamPushes {
 
   status() {
     return { queuedPushes: this.#unsettled, queuedPushBytes: this.#unsettledBytes };
+  }
+
+  /** Whether all pushes have their results. */
+  get isIdle() {
+    return this.#unsettled === 0;
+  }
+
+  /**
+   * Whether this stream has the open pushes, or had the latest ones.
+   * @param {Stream} stream
+   */
+  areOn(stream) {
+    return stream === this.#carrying;
   }
 
   /**
@@ -126,15 +145,18 @@ export class StreamPushes {
         payloadBytes,
         bytes,
         idempotencyKey,
-        began: beginningOf(target, push, now),
+        envelope: envelopeOf(target, push, now),
         deadline,
         lost: false,
+        serial: 0,
+        bounce: undefined,
         isSettled: false,
         resolve,
         reject,
         next: undefined,
       };
 
+      if (this.isIdle) this.#sweeper?.ref();
       this.#unsettled++;
       this.#unsettledBytes += bytes;
       if (signal) this.#abortOn(pending, signal);
@@ -143,8 +165,8 @@ export class StreamPushes {
   }
 
   /**
-   * Sends further pushes on a newly attached stream, once the former one has answered its own.
-   * @param {SessionStream} stream
+   * Sends further pushes on a new stream, once the former one has answered its own.
+   * @param {Stream | undefined} stream none lets them wait
    */
   use(stream) {
     this.#stream = stream;
@@ -153,18 +175,25 @@ export class StreamPushes {
 
   /**
    * Puts the open pushes of a closed stream back at the head of the queue.
-   * @param {SessionStream} stream
+   * @param {Stream} stream
+   * @param {boolean} [mayHaveArrived]
    */
-  lose(stream) {
+  lose(stream, mayHaveArrived = true) {
     if (this.#stream === stream) this.#stream = undefined;
     if (this.#carrying !== stream) return;
 
-    const again = this.#open.filter(({ isSettled }) => !isSettled);
-    for (const pending of again) pending.lost = true;
-    this.#queue.requeue(again);
-
+    this.#requeueOpen(mayHaveArrived);
     this.#changeStream(undefined);
     this.#pump();
+  }
+
+  /**
+   * Gives up the pushes that wait for a stream.
+   * @param {SwitchboardError} error
+   */
+  giveUpWaiting(error) {
+    for (const pending of this.#queue) this.#giveUp(pending, error);
+    this.#dropSettled();
   }
 
   /**
@@ -250,7 +279,8 @@ export class StreamPushes {
 
     if (this.#carrying !== stream) {
       // Pushes on the new stream could overtake those that are open on the former one.
-      if (this.#open.some(({ isSettled }) => !isSettled)) return;
+      if (this.#open.some(({ isSettled, bounce }) => !isSettled && !bounce)) return;
+      this.#requeueOpen(false);
       this.#changeStream(stream);
     }
 
@@ -262,7 +292,18 @@ export class StreamPushes {
     }
   }
 
-  /** @param {SessionStream | undefined} stream */
+  /** @param {boolean} mayHaveArrived whether that holds for the pushes without a response */
+  #requeueOpen(mayHaveArrived) {
+    for (const pending of this.#open) {
+      if (!pending.bounce) pending.lost ||= mayHaveArrived;
+      // A second attempt would arrive after a later push.
+      else if (pending.serial < this.#answeredSerial) this.#giveUp(pending, pending.bounce);
+      pending.bounce = undefined;
+    }
+    this.#queue.requeue(this.#open.filter(({ isSettled }) => !isSettled));
+  }
+
+  /** @param {Stream | undefined} stream */
   #changeStream(stream) {
     this.#carrying = stream;
     for (const pending of this.#open.splice(0)) {
@@ -273,22 +314,23 @@ export class StreamPushes {
 
   /**
    * @param {PendingPush} pending
-   * @param {SessionStream} stream
+   * @param {Stream} stream
    */
   #transmit(pending, stream) {
     const { push_bytes_max: payloadMax, frame_bytes_max: frameMax } = stream.hello;
     if (pending.payloadBytes > payloadMax) return this.#refuse(pending, tooLarge(pending.payloadBytes, payloadMax));
     if (pending.bytes > frameMax) return this.#refuse(pending, tooLarge(pending.bytes, frameMax));
 
+    pending.serial = ++this.#serial;
     this.#open.push(pending);
     this.#queue.markSent(pending);
-    const { body, payload, began } = pending;
-    stream.request('push', body, (status, response) => this.#respond(pending, stream, status, response), payload, began);
+    const { body, envelope, payload } = pending;
+    stream.request('push', body, (status, response) => this.#respond(pending, stream, status, response), envelope, payload);
   }
 
   /**
    * @param {PendingPush} pending
-   * @param {SessionStream} stream
+   * @param {Stream} stream
    * @param {number} status
    * @param {any} body
    */
@@ -297,6 +339,13 @@ export class StreamPushes {
     if (!status || stream !== this.#carrying) return;
 
     const error = status < 300 ? undefined : errorOf(body, true, { status });
+    // A carrier that stops refuses the pushes that have crossed its `move`.
+    if (status === 503 && body.error.applied === 'no' && stream !== this.#stream) {
+      pending.bounce = error;
+      return this.#pump();
+    }
+
+    this.#answeredSerial = Math.max(this.#answeredSerial, pending.serial);
     const result = error ? errorResult(error, pending) : pushResult(body, pending);
     if (this.#open[0] === pending) this.#open.shift();
     else this.#open.splice(this.#open.indexOf(pending), 1);
@@ -330,7 +379,10 @@ export class StreamPushes {
     for (const pending of this.#queue) {
       if (isDue(pending)) this.#giveUp(pending, new SwitchboardError('unavailable', why));
     }
+    this.#dropSettled();
+  }
 
+  #dropSettled() {
     const dropped = [...this.#queue].filter(({ isSettled }) => isSettled);
     this.#queue.retain(({ isSettled }) => !isSettled);
     for (const pending of dropped) this.#reportLoss(pending);
@@ -346,7 +398,7 @@ export class StreamPushes {
 
   /**
    * @param {PendingPush} pending
-   * @param {SwitchboardError} error `unavailable` or `unknown`
+   * @param {SwitchboardError} error
    */
   #giveUp(pending, error) {
     pending.failure = error;
@@ -371,7 +423,10 @@ export class StreamPushes {
     pending.isSettled = true;
     this.#unsettled--;
     this.#unsettledBytes -= pending.bytes;
-    if (this.#unsettled === 0) this.#onIdle();
+    if (this.isIdle) {
+      this.#sweeper?.unref();
+      this.#onIdle();
+    }
     return true;
   }
 }
@@ -381,9 +436,17 @@ export class StreamPushes {
  * @param {Push} push
  * @param {number} now
  */
-function beginningOf(target, push, now) {
-  if (push instanceof EncodedPush) return push.began;
-  return 'user' in target || 'connection' in target ? undefined : now;
+function envelopeOf(target, push, now) {
+  if (push instanceof EncodedPush) return push.envelope;
+  return 'user' in target || 'connection' in target ? '' : beganField(now);
+}
+
+/**
+ * Field for a push that later subscribers could get.
+ * @param {number} time at which the program has asked for the push
+ */
+export function beganField(time) {
+  return `,"began":${Math.ceil(time)}`;
 }
 
 /**

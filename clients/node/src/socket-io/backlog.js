@@ -3,7 +3,7 @@
  * amount behind a batch that the client does not take.
  */
 import { BACKLOG_BYTES_MAX } from '../registry/deliveries.js';
-import { setLoopTimeout } from '../registry/loop-timeout.js';
+import { setLoopTimeout } from '../loop-timeout.js';
 
 /**
  * @import { Log } from '../registry/log.js'

@@ -1,10 +1,10 @@
-/** Emitter for a process without sockets. It opens no session, and pushes by HTTP. */
+/** Emitter for a process without sockets. It pushes on a stream without a session. */
 import { Cluster } from '../cluster.js';
 import { NAMES } from '../options.js';
 import { Log } from '../registry/log.js';
 import { checkNames } from '../spelling.js';
+import { EmitterLink } from './emitter-link.js';
 import { encode, listOf } from './messages.js';
-import { OpenBatch } from './open-batch.js';
 import { Outbox } from './outbox.js';
 import { warnOfPrefix } from './prefix.js';
 import { Routes } from './routes.js';
@@ -25,7 +25,7 @@ const RESERVED = ['connect', 'connect_error', 'disconnect', 'disconnecting', 'ne
  */
 
 /**
- * @typedef {{ cluster: Cluster, routes: Routes, outbox: Outbox }} Sender
+ * @typedef {{ link: EmitterLink, routes: Routes, outbox: Outbox }} Sender
  * @typedef {Pick<Message, 'rooms' | 'except' | 'flags'> & { nsp: string }} Selection
  */
 
@@ -135,7 +135,7 @@ export class EmitterOperator {
     while (!this.#sender.outbox.isIdle);
 
     this.#sender.outbox.close();
-    this.#sender.cluster.close();
+    this.#sender.link.close();
   }
 
   /**
@@ -166,9 +166,8 @@ export class Emitter extends EmitterOperator {
     const log = new Log(onError);
     warnOfPrefix(key, log.error);
 
-    /** @type {Outbox} */
-    const outbox = new Outbox(new OpenBatch(cluster, () => outbox.resume()), log.error, false);
-    super({ cluster, routes: new Routes(targeted), outbox }, { nsp: '/' });
+    const link = new EmitterLink(cluster, log);
+    super({ link, routes: new Routes(targeted), outbox: new Outbox(link, log.error, false) }, { nsp: '/' });
   }
 }
 

@@ -3,15 +3,15 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { SwitchboardError } from '../errors.js';
 import { CUTOFFS } from '../registry/dispatch.js';
 import { Registry, internalsOf } from '../registry/registry.js';
-import { EncodedPush } from '../registry/stream-pushes.js';
+import { EncodedPush, beganField } from '../registry/stream-pushes.js';
 import { Agreement } from './agreement.js';
 import { JoinWaits } from './join-waits.js';
 import { EVENT, encode, isPatterns, restore } from './messages.js';
-import { Outbox } from './outbox.js';
+import { Outbox, pushOf } from './outbox.js';
 import { Reassembly } from './parts.js';
 import { Questions } from './questions.js';
 import { recordsIn } from './records.js';
-import { BASE, Routes, UNLISTED, fieldsOf, isAddress, namespaceTopic, newAddress } from './routes.js';
+import { BASE, Routes, UNLISTED, isAddress, namespaceTopic, newAddress } from './routes.js';
 import { Shutdown, closedError } from './shutdown.js';
 
 /**
@@ -79,7 +79,7 @@ export class Hub {
 
     const send = this.#transmit.bind(this);
     const isUp = () => !this.isClosed && this.internals.session.isFullyGranted;
-    this.#outbox = new Outbox({ send, isUp, splits: true }, this.internals.log.error, true);
+    this.#outbox = new Outbox({ send, isUp, splitsFrom: 0 }, this.internals.log.error, true);
 
     const exchange = () => this.ask([BASE], this.#patterns('patterns'));
     this.#agreement = new Agreement(this.routes, { exchange, isGone: (session) => this.#isGone(session) });
@@ -312,13 +312,7 @@ export class Hub {
    */
   #transmit(batches, settle) {
     for (const batch of batches) {
-      const { topics, splitTo, content, until, onReceipt } = batch;
-      let fields = fieldsOf(splitTo ?? topics);
-      if (!onReceipt) fields += ',"ack":"none"';
-      if (splitTo) fields += ',"split":true';
-      const data = typeof content === 'string' ? `[${content}]` : Buffer.concat(content);
-      const push = new EncodedPush(fields, data, until);
-
+      const push = pushOf(batch, !batch.onReceipt, beganField(batch.until));
       const pushed = this.#carrier.session.isClosed ? Promise.reject(closedError()) : this.#carrier.push(push);
       pushed.then(
         (result) => settle(batch, result),

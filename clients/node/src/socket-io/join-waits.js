@@ -2,7 +2,7 @@
  * Limit of the wait of a client's packets for its join. One wait in vain shortens all later ones,
  * until the directory answers again.
  */
-import { setLoopTimeout } from '../registry/loop-timeout.js';
+import { setLoopTimeout } from '../loop-timeout.js';
 
 /** @import { Session } from '../registry/session.js' */
 

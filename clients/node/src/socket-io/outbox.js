@@ -3,8 +3,9 @@ import { DEADLINE_MS } from '../cluster.js';
 import { SwitchboardError } from '../errors.js';
 import { LossReporter, MissedNotices } from '../losses.js';
 import { PushQueue } from '../push-queue.js';
+import { EncodedPush } from '../registry/stream-pushes.js';
 import { PART_BYTES, split } from './parts.js';
-import { BASE, TOPICS_MAX, isAddress } from './routes.js';
+import { BASE, TOPICS_MAX, fieldsOf, isAddress } from './routes.js';
 
 /** @import { PushResult, Refused } from '../pushes.js' */
 
@@ -48,8 +49,8 @@ const OPEN_MAX = { batches: 8192, bytes: 8 * 2 ** 20 };
  * Way to the cluster.
  * @typedef {object} Transport
  * @property {(batches: OutgoingBatch[], settle: Settle) => void} send settles each batch later
- * @property {() => { batches: number, bytes: number }} [room] limits of the next `send`
- * @property {boolean} splits whether a batch may have messages for different topics
+ * @property {number} splitsFrom number of waiting batches from which one may have messages for
+ *   different topics
  * @property {() => boolean} [isUp] whether the cluster is in reach, if the transport knows that
  */
 
@@ -241,7 +242,7 @@ export class Outbox {
    */
   #address(batch, topics) {
     if (!batch.splitTo && isSame(batch.topics, topics)) return true;
-    if (!this.#transport.splits || batch.onReceipt || batch.messages >= TOPICS_MAX) return false;
+    if (this.#queue.length < this.#transport.splitsFrom || batch.onReceipt || batch.messages >= TOPICS_MAX) return false;
     if (topics.length !== 1 || batch.topics.length !== 1) return false;
     // The fallback of a room would carry an answer in the same push to all servers.
     if (isAddress(topics[0]) !== isAddress(batch.topics[0])) return false;
@@ -255,10 +256,7 @@ export class Outbox {
     this.#isDue = false;
     if (this.#queue.length === 0 || this.#isPaused) return;
 
-    const room = this.#transport.room?.() ?? OPEN_MAX;
-    const batchesMax = Math.min(this.#queue.inFlight + room.batches, OPEN_MAX.batches);
-    const bytesMax = Math.min(this.#queue.inFlightBytes + room.bytes, OPEN_MAX.bytes);
-    const batches = this.#queue.takeBatch(batchesMax, bytesMax);
+    const batches = this.#queue.takeBatch(OPEN_MAX.batches, OPEN_MAX.bytes);
     if (batches.length > 0) this.#transport.send(batches, this.#settle);
   };
 
@@ -322,6 +320,18 @@ export class Outbox {
     for (const flush of this.#flushes) Object.assign(flush, this.#openBatches());
     return failure;
   }
+}
+
+/**
+ * @param {OutgoingBatch} batch
+ * @param {boolean} mayLag whether the response may wait for later ones, as that of a split push must
+ * @param {string} envelope
+ */
+export function pushOf({ topics, splitTo, content }, mayLag, envelope) {
+  let fields = fieldsOf(splitTo ?? topics);
+  if (mayLag) fields += ',"ack":"none"';
+  if (splitTo) fields += ',"split":true';
+  return new EncodedPush(fields, typeof content === 'string' ? `[${content}]` : Buffer.concat(content), envelope);
 }
 
 /**

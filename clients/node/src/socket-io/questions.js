@@ -6,7 +6,7 @@
  * that its sender was asked.
  */
 import { randomBytes } from 'node:crypto';
-import { setLoopTimeout } from '../registry/loop-timeout.js';
+import { setLoopTimeout } from '../loop-timeout.js';
 import { fits } from './messages.js';
 
 /**

@@ -1,6 +1,6 @@
-/** Differences of Bun that concern a registry. */
+/** Differences of Bun that concern streams and registries. */
 import dns from 'node:dns/promises';
-import { exposureMessage, isPublic } from '../public-addresses.js';
+import { exposureMessage, isPublic } from './public-addresses.js';
 
 const { Bun } = /** @type {any} */ (globalThis);
 
@@ -8,18 +8,21 @@ const { Bun } = /** @type {any} */ (globalThis);
 const DEPTH_MAX = 4000;
 
 /**
- * Loads the client of `ws`. Bun puts its own in that place, which before 1.4.4 ignores `lookup`.
- * @param {readonly import('../endpoint.js').Endpoint[]} endpoints that the client will dial
+ * Loads the client of `ws`. Bun puts its own in that place, which always keeps the process alive,
+ * and before 1.4.4 ignores `lookup`.
+ * @param {readonly import('./endpoint.js').Endpoint[]} endpoints that the client will dial
+ * @param {boolean} [needsUnref]
  * @returns {Promise<any>}
  */
-export async function loadWebSocket(endpoints) {
-  if (Bun?.semver.satisfies(Bun.version, '<1.4.4')) {
+export async function loadWebSocket(endpoints, needsUnref) {
+  const ignoresLookup = Bun?.semver.satisfies(Bun.version, '<1.4.4');
+  if (ignoresLookup || (Bun && needsUnref)) {
     try {
       const path = require.resolve('ws/package.json').replace(/package\.json$/, 'wrapper.mjs');
       return (await import(/* webpackIgnore: true */ /* @vite-ignore */ path)).default;
     } catch {
       // A bundle has only the client of Bun.
-      await Promise.all(endpoints.filter(({ isPrivateOnly }) => isPrivateOnly).map(refusePublic));
+      if (ignoresLookup) await Promise.all(endpoints.filter(({ isPrivateOnly }) => isPrivateOnly).map(refusePublic));
     }
   }
   return (await import('ws')).default;
