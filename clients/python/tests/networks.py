@@ -195,7 +195,7 @@ class Deadlines(NetworkTest):
         urls = [await self.peer(head) for head in (*heads, b"HTTP/1.1 200 OK\r\nServer: ")]
         await asyncio.gather(*(self.assert_ends(kind, url) for kind in KINDS for url in urls))
 
-    async def test_gathered_pushes_and_a_sender_end_at_their_deadlines(self) -> None:
+    async def test_concurrent_pushes_and_a_sender_end_at_their_deadlines(self) -> None:
         url = await self.peer(b"HTTP/1.1 200 OK\r\nContent-Length: 999999\r\n\r\n")
         service = AsyncService(url, deadline=0.6)
         sender = Sender(RelaySettings(unique("$test"), url, deadline=0.5))

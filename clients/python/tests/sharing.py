@@ -21,12 +21,14 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import httpx
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from switchboard_service import AsyncService, Change, Compacted, Service, TokenSigner, Unsettled
+from switchboard_service._multiplexing import core, in_loop
 
 API = os.environ["API"]
 PATIENCE = float(os.environ["PATIENCE"])
@@ -141,8 +143,10 @@ class Processes(unittest.TestCase):
             asyncio.run(awaited.close())
             gc.collect()
 
-        with asyncio.Runner() as runner:
-            for _ in range(2):
+        # The first round opens connections for HTTP, and the second one streams.
+        patient = patch.multiple(core, RECENT=PATIENCE, OPENING=PATIENCE, IDLE=PATIENCE, SILENT_HEARTBEATS=PATIENCE)
+        with patient, patch.object(in_loop, "OPENING", PATIENCE), asyncio.Runner() as runner:
+            for _ in range(3):
                 before = sockets()
                 blocking.user("alice")
                 runner.run(awaited.user("alice"))

@@ -7,7 +7,7 @@ from contextlib import suppress
 from datetime import date, time
 from decimal import Decimal
 from enum import Enum
-from functools import partial
+from functools import cache, partial
 from typing import Any, TypeVar
 from urllib.parse import quote, urlencode
 from uuid import UUID
@@ -64,9 +64,8 @@ def milliseconds(seconds: float | None) -> int | None:
 
 def encode(value: object, encoder: Encoder | None = None) -> bytes:
     """JSON in UTF-8, with lone surrogates as escapes."""
-    replace = partial(_replacement, encoder)
-    text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=replace)
-    return text.encode(errors="backslashreplace")
+    writer = _writer(encoder) if encoder else _DEFAULT_WRITER
+    return writer.encode(value).encode(errors="backslashreplace")
 
 
 def plain(value: object, encoder: Encoder | None) -> Any:
@@ -113,7 +112,22 @@ def _replacement(encoder: Encoder | None, value: Any) -> object:
     raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable; an `encoder` can replace it")
 
 
+def _writer(encoder: Encoder | None) -> json.JSONEncoder:
+    replace = partial(_replacement, encoder)
+    return json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=replace)
+
+
+_DEFAULT_WRITER = _writer(None)
+
+
 def decode(kind: type[T], body: Json, **more: object) -> T:
     """Instance of a data class, without the fields that a later release has added."""
-    known = {field.name for field in dataclasses.fields(kind)}  # type: ignore[arg-type]
-    return kind(**{name: value for name, value in (body | more).items() if name in known})
+    fields = body | more
+    for name in fields.keys() - _field_names(kind):  # type: ignore[arg-type]
+        del fields[name]
+    return kind(**fields)
+
+
+@cache
+def _field_names(kind: Any) -> frozenset[str]:
+    return frozenset(field.name for field in dataclasses.fields(kind))

@@ -2,6 +2,7 @@
 
 import base64
 import random
+import re
 import secrets
 import time
 from collections.abc import Callable, Iterable, Mapping
@@ -10,11 +11,10 @@ from typing import Any, Generic, TypeVar
 
 import httpx
 
-from ._addresses import Address, Attempt, host_of
+from ._addresses import Address, Attempt, Host, host_of
 from ._connections import EXTENSION
 from ._encoding import Encoder, present
 from ._errors import SwitchboardError, is_transient
-from ._gathering import Item
 from ._processes import this_process
 from ._public_addresses import exposure_message, is_public
 from ._secret_file import key_in
@@ -39,6 +39,8 @@ SILENCE_MAX = 20.0
 
 DEFAULT_PORTS = {"http": 80, "https": 443}
 
+_CONTROL = re.compile("[\x00-\x1f\x7f]")
+
 T = TypeVar("T")
 
 
@@ -46,12 +48,13 @@ def _rethrow(error: SwitchboardError) -> Any:
     raise error
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Call(Generic[T]):
     """Request that is safe to repeat, and the meaning of its response."""
 
     method: str
-    path: str
+    path: str | Callable[[], str]
+    """Path and query. A request that may travel as a frame builds them only for its route."""
     read: Callable[[Any, bool], T]
     """Result of an answer. The flag says that an earlier attempt may have taken effect."""
     recover: Callable[[SwitchboardError], T] = _rethrow
@@ -68,11 +71,11 @@ class Call(Generic[T]):
     """Time that the request asks the cluster to wait."""
     deadline: float | None = None
     is_push: bool = False
-    item: Item | None = None
-    """Form in which the first attempt may share a request with other calls."""
+    frame: bytes | None = None
+    """Form in which an attempt may travel on a stream."""
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class Endpoint:
     """HTTP API of one process. Credentials move from the URL to a header, out of all logs."""
 
@@ -103,14 +106,22 @@ class Endpoint:
         port = DEFAULT_PORTS[url.scheme] if url.port is None else url.port
         return Endpoint(plain, headers, host, port, is_private_only)
 
+    @property
+    def has_tls(self) -> bool:
+        return self.url.startswith("https:")
+
+    def shared_host(self) -> Host:
+        return host_of(self.host, self.port, self.is_private_only, this_process())
+
+    def url_of(self, call: Call[Any]) -> str:
+        return self.url + (call.path if isinstance(call.path, str) else call.path())
+
     def request(self, call: Call[Any], attempt: Attempt) -> httpx.Request:
         headers = [(name.encode(), value) for name, value in {**self.headers, **call.headers}.items()]
         # The attempt limits all other waits.
         timeout = {"read": SILENCE_MAX if call.is_endless else None}
         extensions = {"timeout": timeout, EXTENSION: attempt}
-        return httpx.Request(
-            call.method, self.url + call.path, content=call.body, headers=headers, extensions=extensions
-        )
+        return httpx.Request(call.method, self.url_of(call), content=call.body, headers=headers, extensions=extensions)
 
 
 class Cluster:
@@ -147,14 +158,14 @@ class Cluster:
 
     @property
     def has_tls(self) -> bool:
-        return any(endpoint.url.startswith("https:") for endpoint in self._endpoints)
+        return any(endpoint.has_tls for endpoint in self._endpoints)
 
     def prefer_any(self) -> None:
         """Begins at a random process, also in workers that seed `random` alike."""
         self._preferred = secrets.randbelow(len(self._endpoints))
 
-    def in_turn(self) -> list[Endpoint]:
-        first = self._preferred
+    def in_turn(self, start: Endpoint | None = None) -> list[Endpoint]:
+        first = self._endpoints.index(start) if start else self._preferred
         return self._endpoints[first:] + self._endpoints[:first]
 
     def avoid(self, endpoint: Endpoint) -> None:
@@ -166,9 +177,9 @@ class Cluster:
 class Round:
     """One attempt at each address of each endpoint. The endpoints take turns."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, start: Endpoint | None = None) -> None:
         self._cluster = cluster
-        self._turn = cluster.in_turn()
+        self._turn = cluster.in_turn(start)
         self._tried: dict[str, set[Address]] = {}
         self._attempt: Attempt | None = None
 
@@ -190,8 +201,7 @@ class Round:
 
     def attempt(self, within: float, response: float | None = None) -> Attempt:
         endpoint = self.endpoint
-        host = host_of(endpoint.host, endpoint.port, endpoint.is_private_only, this_process())
-        self._attempt = Attempt(host, self._tried.setdefault(endpoint.url, set()), within, response)
+        self._attempt = Attempt(endpoint.shared_host(), self._tried.setdefault(endpoint.url, set()), within, response)
         return self._attempt
 
     def request(self, call: Call[Any], within: float, response: float | None = None) -> httpx.Request:
@@ -218,39 +228,49 @@ class Attempts:
     """Attempts of one call: each process in turn, then a pause, until the deadline."""
 
     def __init__(self, cluster: Cluster, call: Call[Any]) -> None:
+        self.cluster = cluster
         self.lost = False
         """Whether an attempt may have taken effect."""
-        self._cluster = cluster
         self._call = call
 
-        deadlines = call.deadline, cluster.deadline, PUSH_DEADLINE if call.is_push else DEADLINE
-        deadline = next(deadline for deadline in deadlines if deadline is not None)
-        self._end = time.monotonic() + call.wait + deadline
-        self.first_within = min(deadline, cluster.attempt) + call.wait
-        """Time for the first attempt."""
+        deadline = cluster.deadline if call.deadline is None else call.deadline
+        if deadline is None:
+            deadline = PUSH_DEADLINE if call.is_push else DEADLINE
+        now = time.monotonic()
+        self._end = now + call.wait + deadline
 
-        self.round = Round(cluster)
+        self._round: Round | None = None
+        """Current round. An attempt that succeeds on a stream needs none."""
         self._rounds = 0
         self._retry_after = 0.0
         self._reasons: dict[str, str] = {}
+        self._begin(cluster.preferred, now)
 
     @property
-    def item(self) -> Item | None:
-        """Item for this attempt. A retry goes alone, so that the push that has failed a request
-        can't fail the next one."""
-        return None if self._reasons else self._call.item
+    def round(self) -> Round:
+        self._round = self._round or Round(self.cluster, self.endpoint)
+        return self._round
+
+    @property
+    def left(self) -> float:
+        """Rest of the time of the current attempt."""
+        return max(self.attempt_ends_at - time.monotonic(), 0.001)
 
     def request(self) -> httpx.Request:
-        within = min(self._end - time.monotonic(), self._cluster.attempt + self._call.wait)
-        return self.round.request(self._call, max(within, 0.001))
+        return self.round.request(self._call, self.left)
 
     def failed(self, error: SwitchboardError) -> float:
         """Returns the pause before the next attempt, or raises the error of the whole call."""
+        if not is_transient(error) and not self.lost:
+            raise error
+        if self.stream_address:
+            self.round.attempt(0).begin_request(self.stream_address)
+
         target = self.round.target
         self._reasons[target] = f"{target}: {error}"
         if not is_transient(error):
             # After a lost response, not even `offline` proves that the request had no effect.
-            raise self._summary() if self.lost else error
+            raise self._summary()
 
         self.round.fail()
         self.lost |= error.code == "unknown"
@@ -261,10 +281,18 @@ class Attempts:
             raise self._summary()
 
         if self.round.is_over:
-            self.round = Round(self._cluster)
+            self._round = Round(self.cluster)
             self._rounds = self._rounds + 1
             self._retry_after = 0
+        self._begin(self.round.endpoint, time.monotonic() + pause)
         return pause
+
+    def _begin(self, endpoint: Endpoint, moment: float) -> None:
+        self.endpoint = endpoint
+        self.attempt_began = moment
+        self.attempt_ends_at = min(self._end, moment + self.cluster.attempt + self._call.wait)
+        self.stream_address: Address | None = None
+        """Address of the stream that carries the current attempt."""
 
     def _summary(self) -> SwitchboardError:
         reasons = "; ".join(self._reasons.values())
@@ -280,7 +308,7 @@ def backoff(failures: int) -> float:
 
 
 def header_value(name: str, text: str) -> bytes:
-    if any(character < " " or character == "\x7f" for character in text):
+    if _CONTROL.search(text):
         raise ValueError(f"{name}: control characters are not allowed")
 
     # HTTP ignores spaces around a value, and httpx refuses them.

@@ -9,6 +9,13 @@ from ._encoding import Json, encode
 from ._reading import read_json
 from ._traces import read_trace
 
+PATH = "/v1/sessions:stream"
+
+SESSIONLESS_PATH = f"{PATH}?session=false"
+
+SILENT_HEARTBEATS = 2.5
+"""Heartbeats without a frame after which a carrier counts as lost."""
+
 ENVELOPE_BYTES = 128
 """Upper bound of the size of a frame without its body and payload."""
 
@@ -20,6 +27,12 @@ class Limits(NamedTuple):
     frame_bytes_max: int
     pushes_max: int
     push_bytes_max: int
+
+
+def limits_of(hello: Json, has_session: bool) -> Limits:
+    if not has_session and hello.get("session") is not False:
+        raise ValueError("the carrier has no stream without a session")
+    return Limits(*(int(hello[name]) for name in Limits._fields))
 
 
 def request(kind: str, number: int, body: bytes, payload: bytes | None, began: float | None) -> bytes:
@@ -47,12 +60,15 @@ def result(seq: int, body: Json, bytes_max: int) -> bytes:
     return b'{"type":"result","re":%d,"body":%s}' % (seq, text)
 
 
-def parse(message: bytes, is_binary: bool) -> Json:
-    """Frame of a message, with a binary payload as bytes in `data`. The body of a delivery also
+def parse(message: bytes, is_binary: bool) -> list[Json]:
+    """Frames of a message, with a binary payload as bytes in `data`. The body of a delivery also
     gets the `size` of the message, and its `trace`."""
     end = 4 + int.from_bytes(message[:4]) if is_binary else len(message)
     text = message[4:end] if is_binary else message
-    frame: Json = read_json(text)
+    frame = read_json(text)
+    # Only a stream without a session has arrays, and it has no deliveries.
+    if isinstance(frame, list):
+        return frame
 
     if frame.get("type") == "deliver":
         frame["body"]["size"] = len(message)
@@ -64,7 +80,7 @@ def parse(message: bytes, is_binary: bool) -> Json:
             frame["body"]["data"] = message[end:]
         elif encoded is not None:
             frame["body"]["data"] = base64.b64decode(encoded)
-    return frame
+    return [frame]
 
 
 def _without_invalid_replies(body: Json) -> Json:

@@ -1,17 +1,21 @@
 """Calls and results of lookups."""
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import TypeVar
 
 from ._encoding import Json, decode, encode, listed, milliseconds, query, segment
 from ._errors import SwitchboardError
 from ._failover import Call
+from ._multiplexing import frames
 from ._options import ReadOptions, check
-from ._users import AnyUser, UserId, user_name, user_segment
+from ._users import AnyUser, UserId, user_name
 
 PAGE = 1000
 """Members of a topic, or bans, in one request."""
+
+FRESHNESS = frozenset(("consistency", "min_revision", "max_stale"))
+"""Options that enter the query."""
 
 T = TypeVar("T")
 
@@ -71,17 +75,20 @@ class Members:
 
 
 def user(name: UserId, options: ReadOptions) -> Call[User]:
-    return lookup(f"/v1/users/{user_segment(name)}", options, _user_of)
+    return _of_one("user", user_name(name), options, _user_of)
 
 
 def users(ids: Iterable[AnyUser], options: ReadOptions) -> Call[dict[AnyUser, User]]:
     wanted = [(one, user_name(one)) for one in listed(ids) or []]
 
-    def read(answer: Json) -> dict[AnyUser, User]:
+    def read(answer: Json, _lost: bool) -> dict[AnyUser, User]:
         return {one: _user_of({**answer["users"][name], "revision": answer["revision"]}) for one, name in wanted}
 
     body = encode({"users": [name for _, name in wanted]})
-    return replace(lookup("/v1/users:lookup", options, read), method="POST", body=body)
+    check(options, ReadOptions)
+    parameters = freshness_query(options)
+    frame = frames.lookup(body, parameters)
+    return Call("POST", f"/v1/users:lookup{parameters}", read, body=body, deadline=options.get("deadline"), frame=frame)
 
 
 def connection(name: str, options: ReadOptions) -> Call[Connection | None]:
@@ -89,13 +96,13 @@ def connection(name: str, options: ReadOptions) -> Call[Connection | None]:
         if "as_of_revision" not in error.body:
             raise error
 
-    path = f"/v1/connections/{segment(name)}"
-    call: Call[Connection | None] = lookup(path, options, lambda answer: decode(Connection, answer))
-    return replace(call, recover=recover)
+    call: Call[Connection | None] = _of_one("connection", name, options, lambda answer, _: decode(Connection, answer))
+    call.recover = recover
+    return call
 
 
 def topic(name: str, options: ReadOptions) -> Call[Topic]:
-    return lookup(f"/v1/topics/{segment(name)}", options, lambda answer: decode(Topic, answer))
+    return _of_one("topic", name, options, lambda answer, _: decode(Topic, answer))
 
 
 def members_page(name: str, cursor: str | None, pages: list[Json], options: ReadOptions) -> Call[str | None]:
@@ -122,11 +129,27 @@ def freshness(options: ReadOptions) -> Json:
     }
 
 
+def freshness_query(options: ReadOptions) -> str:
+    return "" if FRESHNESS.isdisjoint(options) else query(freshness(options))
+
+
 def lookup(path: str, options: ReadOptions, read: Callable[[Json], T], **parameters: object) -> Call[T]:
     check(options, ReadOptions)
     path += query(freshness(options) | parameters)
     return Call("GET", path, lambda answer, _: read(answer), deadline=options.get("deadline"))
 
 
-def _user_of(body: Json) -> User:
+def _of_one(kind: str, name: str, options: ReadOptions, read: Callable[[Json, bool], T]) -> Call[T]:
+    check(options, ReadOptions)
+    parameters = freshness_query(options)
+    subject = frames.field(kind, name)
+    frame = frames.lookup(b"{%s}" % subject, parameters) if subject else None
+
+    def path() -> str:
+        return f"/v1/{kind}s/{segment(name)}{parameters}"
+
+    return Call("GET", path, read, deadline=options.get("deadline"), frame=frame)
+
+
+def _user_of(body: Json, _lost: bool = False) -> User:
     return decode(User, body, connections=[decode(Connection, one, user=body["user"]) for one in body["connections"]])

@@ -164,5 +164,7 @@ class AnyWatchOptions(_WatchFilters, total=False):
 
 def check(options: Mapping[str, object], kind: Any) -> None:
     """Refuses a misspelt option, as Python does for ordinary keyword arguments."""
+    if not options:
+        return
     if unknown := options.keys() - kind.__optional_keys__ - kind.__required_keys__:
         raise TypeError(f"unexpected options: {', '.join(sorted(unknown))}")

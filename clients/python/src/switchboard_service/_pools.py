@@ -9,15 +9,17 @@ import contextlib
 import importlib
 import ssl
 import sys
-import threading
 from collections.abc import AsyncGenerator, Iterable
+from functools import partial
 from typing import Generic, NamedTuple, Self, TypeVar
 
 import httpx
 
 from ._call_connections import AsyncCallConnections, CallConnections
 from ._connections import async_connections, blocking_connections
-from ._gathering import Gatherer
+from ._multiplexing.blocking import BlockingStream
+from ._multiplexing.core import Streams
+from ._multiplexing.in_loop import AsyncStream
 from ._processes import Process, abandon, this_process
 
 IDLE_LOOPS_MAX = 16
@@ -74,18 +76,21 @@ class _PerProcess(Generic[T]):
 
 class Pool(NamedTuple):
     client: httpx.Client
-    gatherer: Gatherer[threading.Event]
     calls: httpx.Client
+    streams: Streams[BlockingStream]
+    stream_users: set[int]
+    """Threads that are in an attempt on a stream."""
 
     def close(self) -> None:
         self.client.close()
         self.calls.close()
+        self.streams.close()
 
 
 class AsyncPool(NamedTuple):
     client: httpx.AsyncClient
-    gatherer: Gatherer[asyncio.Event]
     calls: httpx.AsyncClient
+    streams: Streams[AsyncStream]
 
 
 class Pools(_PerProcess[Pool]):
@@ -101,7 +106,7 @@ class Pools(_PerProcess[Pool]):
         _import_now(LATE_IMPORTS)
         calls = httpx.Client(transport=CallConnections(lambda: blocking_connections(tls)), trust_env=False)
         client = httpx.Client(transport=blocking_connections(tls), trust_env=False)
-        return Pool(client, Gatherer(threading.Event), calls)
+        return Pool(client, calls, Streams(partial(BlockingStream, tls)), set())
 
     def current(self) -> Pool:
         return self._own()
@@ -144,21 +149,24 @@ class AsyncPools(_PerProcess[_ProcessPools]):
         call_connections = AsyncCallConnections(lambda: async_connections(tls))
         client = httpx.AsyncClient(transport=connections, trust_env=False)
         calls = httpx.AsyncClient(transport=call_connections, trust_env=False)
-        pool = AsyncPool(client, Gatherer(asyncio.Event), calls)
+        pool = AsyncPool(client, calls, Streams(partial(AsyncStream, tls)))
 
-        lifetime = _lifetime([connections, call_connections], this_process())
+        lifetime = _lifetime([connections, call_connections], pool.streams, this_process())
         pools[loop] = _LoopPool(pool, lifetime)
         await anext(lifetime)
         return pool
 
 
-async def _lifetime(transports: list[httpx.AsyncBaseTransport], owner: Process) -> AsyncGenerator[None, None]:
+async def _lifetime(
+    transports: list[httpx.AsyncBaseTransport], streams: Streams[AsyncStream], owner: Process
+) -> AsyncGenerator[None, None]:
     """Open generator, which its loop closes when the loop shuts down or the generator is dropped.
     A loop has no other hook for its end. The client stays usable for the rest of the shutdown."""
     try:
         yield
     finally:
         if owner == this_process():
+            streams.close()
             for transport in transports:
                 await transport.aclose()
 

@@ -1,21 +1,23 @@
 """Calls and results of pushes."""
 
 import base64
-import uuid
+import secrets
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Literal, TypeVar
 
-from ._encoding import Encoder, Json, decode, encode, listed, milliseconds, non_empty, present, query, segment
+from ._encoding import Encoder, Json, decode, encode, listed, milliseconds, non_empty, present, segment
 from ._errors import SwitchboardError, error_of, is_transient
 from ._failover import Call, header_value
-from ._gathering import Receiver, item_of
-from ._lookups import freshness
+from ._lookups import freshness_query
+from ._multiplexing import frames
 from ._options import BatchItem, BatchOptions, MessageOptions, PushOptions, check
 from ._users import AnyUser, optional_user_name, user_name
 
 BINARY = (bytes, bytearray, memoryview)
 """Types of a binary payload."""
+
+Receiver = tuple[Literal["user", "connection", "topic", "session"], str]
 
 T = TypeVar("T")
 
@@ -99,20 +101,20 @@ PushResult = Sent | Offline | Unsettled
 
 def to_one(receiver: Receiver, data: object, options: PushOptions, encoder: Encoder | None) -> Call[PushResult]:
     kind, name = receiver
-    return _single(f"/v1/{kind}s/{segment(name)}/push", data, options, encoder, receiver)
+    return _single(lambda: f"/v1/{kind}s/{segment(name)}/push", frames.field(kind, name), data, options, encoder)
 
 
 def to_topics(topics: Iterable[str], data: object, options: PushOptions, encoder: Encoder | None) -> Call[PushResult]:
     _refuse_rate(options)
-    return _single("/v1/topics:push", data, options, encoder, names={"topics": listed(topics)})
+    return _single(lambda: "/v1/topics:push", b"", data, options, encoder, names={"topics": listed(topics)})
 
 
 def to_session(session: str, data: object, options: PushOptions, encoder: Encoder | None) -> Call[PushResult]:
-    return _single(f"/v1/sessions/{segment(session)}/push", data, options, encoder)
+    return to_one(("session", session), data, options, encoder)
 
 
 def to_everybody(data: object, options: PushOptions, encoder: Encoder | None) -> Call[PushResult]:
-    return _single("/v1/broadcast", data, options, encoder)
+    return _single(lambda: "/v1/broadcast", b'"all":true', data, options, encoder)
 
 
 def to_users(
@@ -137,7 +139,7 @@ def to_users(
         return {one: result(entries[name], answer, lost) for one, name in zip(ids, names, strict=True)}
 
     return push.call(
-        "/v1/users:push",
+        lambda: "/v1/users:push",
         {"users": names, **_message(data, options)},
         options.get("timeout") or 0,
         read,
@@ -156,7 +158,7 @@ def batch(
         return push.not_sent(error_of(answer, changes=True), lost) if "error" in answer else push.sent(answer, lost)
 
     return push.call(
-        "/v1/push:batch",
+        lambda: "/v1/push:batch",
         {"items": bodies},
         max((body.get("timeout_ms", 0) for body in bodies), default=0) / 1000,
         lambda answer, lost: [result({"stale": answer.get("stale"), **item}, lost) for item in answer["results"]],
@@ -165,11 +167,11 @@ def batch(
 
 
 def _single(
-    path: str,
+    path: Callable[[], str],
+    receiver: bytes | None,
     data: object,
     options: PushOptions,
     encoder: Encoder | None,
-    receiver: Receiver | None = None,
     names: Json | None = None,
 ) -> Call[PushResult]:
     check(options, PushOptions)
@@ -198,6 +200,9 @@ def _message(data: object, options: MessageOptions) -> Json:
 
 def option_fields(options: MessageOptions) -> Json:
     """Fields of a push beside its receiver and its payload."""
+    if not options:
+        return {}
+
     fields = {
         "event": options.get("event"),
         "ack": options.get("ack"),
@@ -214,25 +219,30 @@ def option_fields(options: MessageOptions) -> Json:
 class Push:
     """All attempts of a push, with one key. `lost`: an earlier one may have been delivered."""
 
-    def __init__(self, options: BatchOptions, encoder: Encoder | None = None, receiver: Receiver | None = None) -> None:
-        """A push with a `receiver` may share a request."""
+    def __init__(self, options: BatchOptions, encoder: Encoder | None = None, receiver: bytes | None = None) -> None:
+        """A push with a `receiver`, as `frames.push` takes it, may travel on a stream."""
         key = options.get("idempotency_key")
-        self.key = str(uuid.uuid4()) if key is None else key
+        self.key = secrets.token_hex(16) if key is None else key
         self._options = options
         self._encoder = encoder
         self._receiver = receiver
 
     def call(
-        self, path: str, body: Json, wait: float, read: Callable[[Json, bool], T], spread: Callable[[PushResult], T]
+        self,
+        path: Callable[[], str],
+        body: Json,
+        wait: float,
+        read: Callable[[Json, bool], T],
+        spread: Callable[[PushResult], T],
     ) -> Call[T]:
         """`spread` applies one result to all receivers."""
         key = header_value("idempotency_key", self.key)
-        parameters = query(freshness(self._options))
+        parameters = freshness_query(self._options)
         text = encode(body, self._encoder)
 
         return Call(
             "POST",
-            path + parameters,
+            lambda: path() + parameters,
             read,
             lambda error: spread(self.failed(error, lost=False)),
             text,
@@ -241,7 +251,7 @@ class Push:
             wait=wait,
             deadline=self._options.get("deadline"),
             is_push=True,
-            item=self._receiver and item_of(self._receiver, body, text, parameters, key),
+            frame=None if self._receiver is None else frames.push(self._receiver, key, text, parameters),
         )
 
     def sent(self, answer: Json, lost: bool) -> PushResult:

@@ -1,7 +1,7 @@
 """Queue of outgoing pushes: their order, their bounds, and the cut into batches.
 
-Gathered requests, the session stream and the outbox of the adapters each use it with their own
-limits. It has no lock, and does no I/O.
+The session stream and the outbox of the adapters each use it with their own limits. It has no lock,
+and does no I/O.
 """
 
 import math

@@ -16,16 +16,13 @@ from ._cutoffs import RemoteClock
 from ._encoding import Json
 from ._errors import SwitchboardError, error_of
 from ._failover import Endpoint
-from ._frames import Limits
+from ._frames import SILENT_HEARTBEATS, Limits
 from ._reporting import log
 from ._waiting import GRACE, in_time
 from ._websocket import WebSocket
 
 ACK_DELAY = 0.03
 """Time after which a frame without a result is acknowledged, in seconds."""
-
-SILENT_HEARTBEATS = 2.5
-"""Heartbeats without a frame after which a carrier counts as lost."""
 
 Response = Json | SwitchboardError | None
 """Body of a success, error of a failure, or `None` if the stream has closed first."""
@@ -42,7 +39,7 @@ class Listener(NamedTuple):
 
 
 class Stream:
-    def __init__(self, endpoint: Endpoint, attempt: Attempt, listener: Listener) -> None:
+    def __init__(self, endpoint: Endpoint, attempt: Attempt, listener: Listener, has_session: bool = True) -> None:
         self.endpoint = endpoint
         self.attempt = attempt
         self.limits = Limits(0, 0, 0, 0)
@@ -56,7 +53,9 @@ class Stream:
 
         self._listener = listener
         self._loop = asyncio.get_running_loop()
-        self._socket = WebSocket(endpoint, "/v1/sessions:stream", self._read, self._closed)
+        self._has_session = has_session
+        path = _frames.PATH if has_session else _frames.SESSIONLESS_PATH
+        self._socket = WebSocket(endpoint, path, self._read, self._closed)
         self._opened = self._loop.create_future()
         self._clock = RemoteClock()
 
@@ -113,7 +112,9 @@ class Stream:
 
     def _read(self, message: bytes, is_binary: bool) -> None:
         try:
-            self._handle(_frames.parse(message, is_binary))
+            for frame in _frames.parse(message, is_binary):
+                if not self.end:
+                    self._handle(frame)
         except (ValueError, LookupError, TypeError, AttributeError) as error:
             self._socket.close(f"malformed frame: {type(error).__name__}: {error}", CloseCode.PROTOCOL_ERROR)
 
@@ -124,7 +125,7 @@ class Stream:
     def _handle(self, frame: Json) -> None:
         match frame.get("type"):
             case "hello" if not self._opened.done():
-                self.limits = Limits(*(int(frame[name]) for name in Limits._fields))
+                self.limits = _frames.limits_of(frame, self._has_session)
                 self.carrier = frame.get("gateway")
                 self._read_clock(frame)
                 self._opened.set_result(None)

@@ -1,12 +1,11 @@
-"""Execution of calls with httpx, blocking and in asyncio."""
+"""Execution of calls with httpx and on streams, blocking and in asyncio."""
 
 import asyncio
 import copy
 import math
 import threading
 import time
-from contextlib import aclosing, closing, suppress
-from typing import Any, Self, TypeVar, cast
+from typing import Self, TypeVar
 
 import httpx
 
@@ -14,7 +13,7 @@ from ._calls import CallResult, ClientCall
 from ._connections import attempt_of, sending
 from ._errors import SwitchboardError, no_answer, refusal
 from ._failover import Attempts, Call, Cluster, Round
-from ._gathering import Batch, BatchSender, Gatherer
+from ._multiplexing.core import Outcome, State
 from ._pools import AsyncPools, Authorities, Pools
 from ._reading import read_json
 
@@ -34,7 +33,7 @@ class Transport:
         try:
             while True:
                 try:
-                    return call.read(self._gather(call, attempts), attempts.lost)
+                    return call.read(self._attempt(call, attempts), attempts.lost)
                 except SwitchboardError as error:
                     time.sleep(attempts.failed(error))
         except SwitchboardError as error:
@@ -58,41 +57,26 @@ class Transport:
         """Closes the connections of this process."""
         self.pools.current().close()
 
-    def _gather(self, call: Call[T], attempts: Attempts) -> object:
-        """Makes one attempt, in one request with the pushes of other threads if there are any."""
-        gatherer = self.pools.current().gatherer
-        endpoint = attempts.round.endpoint
-        item = attempts.item
-        if not item or not gatherer.takes(endpoint.url, item, attempts.first_within):
-            return self._send(call, attempts.request())
+    def _attempt(self, call: Call[T], attempts: Attempts) -> object:
+        outcome = self._exchange(call, attempts) if call.frame else None
+        return self._send(call, attempts.request()) if outcome is None else _body_of(outcome)
 
-        with gatherer.join(endpoint.url, item, attempts.first_within) as (batch, is_first):
-            if is_first:
-                batch.sender = self._send_batch(gatherer, batch, attempts.round)
+    def _exchange(self, call: Call[T], attempts: Attempts) -> Outcome | None:
+        """Makes an attempt on a stream. Returns `None` if the attempt has to take its route."""
+        pool = self.pools.current()
+        thread = threading.get_ident()
+        # A signal handler or a finalizer would wait for the call that it has interrupted.
+        if thread in pool.stream_users:
+            return None
 
-            # The event comes first, so that no change falls between the check and the wait.
-            changed = batch.changed
-            while not batch.has_answer(item):
-                if not gatherer.advance(batch) and not changed.wait(batch.left()):
-                    raise SwitchboardError("unknown", "no response to a gathered request")
-                changed = batch.changed
-            return batch.answer(item) or self._send(call, attempts.request())
-
-    def _send_batch(
-        self, gatherer: Gatherer[threading.Event], batch: Batch[threading.Event], turn: Round
-    ) -> BatchSender:
         try:
-            if hold := gatherer.hold(batch):
-                batch.due.wait(hold)
-
-            if body := gatherer.start(batch):
-                call = _batch_call(batch.query, body)
-                response = self._send(call, turn.request(call, batch.left()))
-                yield from _read_results(batch, cast(httpx.Response, response))
-        except SwitchboardError as error:
-            gatherer.failed(batch, error)
+            pool.stream_users.add(thread)
+            stream = pool.streams.choose(attempts)
+            if stream and stream.state is State.OPENING:
+                stream.await_hello(attempts)
+            return stream.exchange(call, attempts) if stream and stream.state is State.READY else None
         finally:
-            gatherer.finish(batch)
+            pool.stream_users.discard(thread)
 
     def _send(self, call: Call[T], request: httpx.Request) -> object:
         try:
@@ -124,7 +108,7 @@ class AsyncTransport:
         try:
             while True:
                 try:
-                    return call.read(await self._gather(call, attempts), attempts.lost)
+                    return call.read(await self._attempt(call, attempts), attempts.lost)
                 except SwitchboardError as error:
                     await asyncio.sleep(attempts.failed(error))
         except SwitchboardError as error:
@@ -154,40 +138,18 @@ class AsyncTransport:
     async def close(self) -> None:
         """Closes the connections of the running loop."""
         pool = await self.pools.current()
+        pool.streams.close()
         await pool.client.aclose()
         await pool.calls.aclose()
 
-    async def _gather(self, call: Call[T], attempts: Attempts) -> object:
-        """Makes one attempt, in one request with the pushes of other tasks if there are any."""
-        gatherer = (await self.pools.current()).gatherer
-        endpoint = attempts.round.endpoint
-        item = attempts.item
-        if not item or not gatherer.takes(endpoint.url, item, attempts.first_within):
-            return await self._send(call, attempts.request())
+    async def _attempt(self, call: Call[T], attempts: Attempts) -> object:
+        stream = (await self.pools.current()).streams.choose(attempts) if call.frame else None
+        if stream and stream.state is State.OPENING:
+            await stream.await_hello(attempts)
 
-        with gatherer.join(endpoint.url, item, attempts.first_within) as (batch, is_first):
-            if is_first:
-                # The task begins after the tasks that are ready now, so their pushes join.
-                batch.task = asyncio.create_task(self._send_batch(gatherer, batch, attempts.round))
-                batch.task.add_done_callback(lambda task: _ended(task, gatherer, batch))
-
-            while not batch.has_answer(item):
-                await batch.changed.wait()
-            return batch.answer(item) or await self._send(call, attempts.request())
-
-    async def _send_batch(self, gatherer: Gatherer[asyncio.Event], batch: Batch[asyncio.Event], turn: Round) -> None:
-        if hold := gatherer.hold(batch):
-            with suppress(TimeoutError):
-                async with asyncio.timeout(hold):
-                    await batch.due.wait()
-
-        if body := gatherer.start(batch):
-            call = _batch_call(batch.query, body)
-            try:
-                response = await self._send(call, turn.request(call, batch.left()))
-                await _await_results(gatherer, batch, cast(httpx.Response, response))
-            except SwitchboardError as error:
-                gatherer.failed(batch, error)
+        if stream and stream.state is State.READY:
+            return _body_of(await stream.submit(call, attempts))
+        return await self._send(call, attempts.request())
 
     async def _send(self, call: Call[T], request: httpx.Request) -> object:
         try:
@@ -201,45 +163,10 @@ class AsyncTransport:
             raise no_answer(error, call.changes) from error
 
 
-def _batch_call(query: str, body: bytes) -> Call[Any]:
-    """Request that asks for each result as soon as it is known."""
-    path = f"/v1/push:batch{query}"
-    headers = {"Accept": b"application/x-ndjson, application/json"}
-    return Call("POST", path, lambda answer, _: answer, body=body, headers=headers, changes=True, streams=True)
-
-
-def _read_results(batch: Batch[threading.Event], response: httpx.Response) -> BatchSender:
-    try:
-        with closing(response):
-            for part in response.iter_bytes():
-                batch.read(part)
-                if batch.is_partly_answered:
-                    yield
-        batch.read(b"\n")
-    except (httpx.RequestError, OSError, ValueError) as error:
-        raise no_answer(error, changes=True) from error
-
-
-async def _await_results(
-    gatherer: Gatherer[asyncio.Event], batch: Batch[asyncio.Event], response: httpx.Response
-) -> None:
-    try:
-        async with aclosing(response):
-            async for part in response.aiter_bytes():
-                batch.read(part)
-                if batch.is_partly_answered:
-                    gatherer.announce(batch)
-        batch.read(b"\n")
-    except (httpx.RequestError, OSError, ValueError) as error:
-        raise no_answer(error, changes=True) from error
-
-
-def _ended(task: asyncio.Task[None], gatherer: Gatherer[asyncio.Event], batch: Batch[asyncio.Event]) -> None:
-    """End of the sender of a batch, which a cancellation can bring about before its first line."""
-    gatherer.finish(batch)
-    if not task.cancelled():
-        # The retry of each call raises such an error again, as that of a closed service.
-        task.exception()
+def _body_of(outcome: Outcome) -> object:
+    if isinstance(outcome, SwitchboardError):
+        raise outcome
+    return outcome
 
 
 def _call_answer(response: httpx.Response) -> object:
