@@ -104,7 +104,7 @@ func newCluster(settings Settings) (*cluster, *Error) {
 	return c, nil
 }
 
-// close ends the watches and the idle connections.
+// close ends the watches and the idle connections. A stream ends with its last open request.
 func (c *cluster) close() {
 	c.watches.Range(func(watch, _ any) bool {
 		watch.(*Watch).Close()
@@ -113,6 +113,7 @@ func (c *cluster) close() {
 
 	for _, one := range c.endpoints {
 		one.pool.Load().CloseIdleConnections()
+		one.streams.retire()
 	}
 }
 

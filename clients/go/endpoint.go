@@ -28,6 +28,8 @@ type endpoint struct {
 	host   *host
 	// pool has the connections for requests.
 	pool atomic.Pointer[http.Transport]
+	// streams has the connection for lookups and pushes.
+	streams streamSlot
 }
 
 // request is a POST if it has a body, and otherwise a GET.
@@ -170,9 +172,13 @@ func (e *exchange) cause(ctx context.Context, err error) error {
 		return ctx.Err()
 	}
 	if hasExpired := !e.expiry.Stop(); hasExpired {
-		return fmt.Errorf("no response within %v", e.within.Round(time.Millisecond))
+		return errNoResponse(e.within)
 	}
 	return err
+}
+
+func errNoResponse(within time.Duration) error {
+	return fmt.Errorf("no response within %v", within.Round(time.Millisecond))
 }
 
 func (e *exchange) close() {

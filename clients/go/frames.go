@@ -3,16 +3,22 @@
 package switchboard
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"strconv"
+	"unicode/utf8"
 
 	"github.com/gorilla/websocket"
 )
 
-// envelopeBytesMax is enough for all of a frame but its body and its payload.
-const envelopeBytesMax = 128
+const (
+	// envelopeBytesMax is enough for all of a frame but its body and its payload.
+	envelopeBytesMax = 128
+	// arrayBytesMax is the carrier's limit for a message with several frames.
+	arrayBytesMax = 64 << 10
+)
 
 // hello is the first frame of a carrier.
 type hello struct {
@@ -23,6 +29,8 @@ type hello struct {
 	PushesMax     int     `json:"pushes_max"`
 	PushBytesMax  int     `json:"push_bytes_max"`
 	Clock         *uint64 `json:"clock"`
+	// Session is false on a stream without a session, and otherwise nil.
+	Session *bool `json:"session"`
 }
 
 func (h hello) isValid() bool {
@@ -56,6 +64,73 @@ func parseFrame(messageType int, message []byte) (frame incoming, err error) {
 		err = json.Unmarshal(readable(message), &frame)
 	}
 	return frame, err
+}
+
+// appendFrames reads a text message, which is one frame or an array of frames.
+func appendFrames(frames []incoming, message []byte) ([]incoming, error) {
+	rest := bytes.TrimSpace(message)
+	if bytes.HasPrefix(rest, []byte("[")) {
+		rest = bytes.TrimSuffix(rest[1:], []byte("]"))
+	}
+
+	for len(rest) > 0 {
+		frame, end := scanResponse(rest)
+		if end == 0 {
+			var err error
+			end, _ = measureValue(rest, 0)
+			frame, err = parseFrame(websocket.TextMessage, rest[:end])
+			// An unknown frame can have a field of another type.
+			if _, isOtherType := err.(*json.UnmarshalTypeError); err != nil && !isOtherType {
+				return nil, err
+			}
+		}
+		frames = append(frames, frame)
+		rest = bytes.TrimPrefix(rest[end:], []byte(","))
+	}
+	return frames, nil
+}
+
+// scanResponse reads a response in the carrier's usual spelling from the start of a text, several
+// times faster than encoding/json. end is 0 for any other frame. The body remains unchecked.
+func scanResponse(text []byte) (frame incoming, end int) {
+	re, at := scanNumber(text, 0, `{"type":"response","re":`)
+	status, at := scanNumber(text, at, `,"status":`)
+	const bodyField = `,"body":`
+	if re == 0 || status == 0 || !bytes.HasPrefix(text[at:], []byte(bodyField)) {
+		return frame, 0
+	}
+
+	start := at + len(bodyField)
+	end, _ = measureValue(text, start)
+	if end == len(text) || text[end] != '}' {
+		return frame, 0
+	}
+	return incoming{Type: "response", Re: re, Status: int(status), Body: text[start:end:end]}, end + 1
+}
+
+// scanNumber reads the digits behind a prefix, and returns 0 without that prefix.
+func scanNumber(text []byte, start int, prefix string) (number uint64, end int) {
+	if !bytes.HasPrefix(text[start:], []byte(prefix)) {
+		return 0, start
+	}
+
+	for end = start + len(prefix); end < len(text) && '0' <= text[end] && text[end] <= '9'; end++ {
+		number = 10*number + uint64(text[end]-'0')
+	}
+	return number, end
+}
+
+// appendField appends a field and a comma to an object. The text has no control characters.
+func appendField(object []byte, name, text string) []byte {
+	object = append(append(append(object, '"'), name...), `":"`...)
+	// The loop replaces bytes that are not UTF-8, for which a carrier would close its stream.
+	for _, character := range text {
+		if character == '"' || character == '\\' {
+			object = append(object, '\\')
+		}
+		object = utf8.AppendRune(object, character)
+	}
+	return append(object, `",`...)
 }
 
 // outgoing is a frame of the process. The writer encodes it without the lock, so nothing changes

@@ -94,8 +94,7 @@ func (s *Service) Users(ctx context.Context, users []string) (map[string]User, e
 		Users    map[string]User `json:"users"`
 		Revision uint64          `json:"revision"`
 	}
-	r := request{path: "/v1/users:lookup" + s.query(url.Values{}), body: mustMarshal(receiverFields{Users: users})}
-	if err := s.lookUp(ctx, r, &answer); err != nil {
+	if err := s.perform(ctx, s.lookupOfUsers(users), &answer); err != nil {
 		return nil, err
 	}
 
@@ -156,11 +155,16 @@ func (s *Service) read(ctx context.Context, subject Receiver, answer any) error 
 	if failure := subject.check(); failure != nil {
 		return failure
 	}
-	return s.lookUp(ctx, request{path: subject.path() + s.query(url.Values{})}, answer)
+	return s.perform(ctx, s.lookupOf(subject), answer)
 }
 
+// lookUp reads a route that has no frame.
 func (s *Service) lookUp(ctx context.Context, r request, answer any) error {
-	body, _, failure := s.cluster.repeat(ctx, r, s.cluster.deadline, 0)
+	return s.perform(ctx, serviceOperation{request: r, buildPath: func() string { return r.path }}, answer)
+}
+
+func (s *Service) perform(ctx context.Context, lookup serviceOperation, answer any) error {
+	body, _, failure := s.cluster.perform(ctx, lookup, s.cluster.deadline, 0)
 	if failure != nil {
 		return failure
 	}

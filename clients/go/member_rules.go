@@ -131,7 +131,7 @@ func (s *Service) DeleteMemberRule(ctx context.Context, name string) (existed bo
 // MemberRules lists the rules in the order of their names.
 func (s *Service) MemberRules(ctx context.Context) (rules []MemberRule, _ error) {
 	var list struct{ Rules []memberRuleBody }
-	if err := s.lookUp(ctx, request{path: "/v1/member-rules" + s.query(url.Values{})}, &list); err != nil {
+	if err := s.lookUp(ctx, request{path: "/v1/member-rules" + s.consistencyQuery}, &list); err != nil {
 		return nil, err
 	}
 
@@ -203,7 +203,7 @@ func (s *Service) UserTopics(ctx context.Context, user string) (UserTopics, erro
 
 	// In an app without member rules, the response has no field complete.
 	all := UserTopics{Complete: true}
-	r := request{path: ToUser(user).path() + "/topics" + s.query(url.Values{})}
+	r := request{path: ToUser(user).path() + "/topics" + s.consistencyQuery}
 	if err := s.lookUp(ctx, r, &all); err != nil {
 		return UserTopics{}, err
 	}

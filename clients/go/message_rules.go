@@ -5,7 +5,6 @@ package switchboard
 import (
 	"context"
 	"net/http"
-	"net/url"
 	"time"
 )
 
@@ -79,7 +78,7 @@ func (s *Service) DeleteMessageRule(ctx context.Context, name string) (existed b
 // MessageRules lists the rules in the order of their names.
 func (s *Service) MessageRules(ctx context.Context) (rules []MessageRule, _ error) {
 	var list struct{ Rules []ruleBody }
-	if err := s.lookUp(ctx, request{path: "/v1/message-rules" + s.query(url.Values{})}, &list); err != nil {
+	if err := s.lookUp(ctx, request{path: "/v1/message-rules" + s.consistencyQuery}, &list); err != nil {
 		return nil, err
 	}
 

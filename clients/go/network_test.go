@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"log"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -15,6 +16,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+
+	"github.com/gorilla/websocket"
 )
 
 // refusingAPI returns the URL of a port that the test holds, and that takes no connection.
@@ -49,11 +52,15 @@ func (s *scene) answeringAPI(status int, body string) (string, *atomic.Int64) {
 }
 
 // losingAPI returns the URL of a proxy that passes requests on. It loses the response to each POST,
-// after it has run then.
+// after it has run then. It refuses streams, so that each push is a POST.
 func (s *scene) losingAPI(then func()) string {
 	forward := httputil.NewSingleHostReverseProxy(must(url.Parse(s.apis[0])))
 	forward.Transport = &http.Transport{DisableKeepAlives: true}
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if websocket.IsWebSocketUpgrade(r) {
+			http.NotFound(w, r)
+			return
+		}
 		if r.Method != http.MethodPost {
 			forward.ServeHTTP(w, r)
 			return
@@ -64,6 +71,43 @@ func (s *scene) losingAPI(then func()) string {
 	}))
 	s.Cleanup(proxy.Close)
 	return proxy.URL
+}
+
+// filter is a proxy that passes on either streams or other requests, and counts both.
+type filter struct {
+	url      string
+	streams  atomic.Int64
+	requests atomic.Int64
+}
+
+const noEffect = `{"error":{"code":"unavailable","message":"not this way","applied":"no"}}`
+
+func (s *scene) onlyStreamsTo(api string) *filter { return s.filterTo(api, true) }
+
+func (s *scene) noStreamsTo(api string) *filter { return s.filterTo(api, false) }
+
+func (s *scene) filterTo(api string, passesStreams bool) *filter {
+	f := &filter{}
+	forward := httputil.NewSingleHostReverseProxy(must(url.Parse(api)))
+	forward.Transport = &http.Transport{DisableKeepAlives: true}
+	forward.ErrorLog = log.New(io.Discard, "", 0)
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		isStream := websocket.IsWebSocketUpgrade(r)
+		if isStream {
+			f.streams.Add(1)
+		} else {
+			f.requests.Add(1)
+		}
+
+		if isStream == passesStreams {
+			forward.ServeHTTP(w, r)
+		} else {
+			http.Error(w, noEffect, http.StatusServiceUnavailable)
+		}
+	}))
+	s.Cleanup(proxy.Close)
+	f.url = proxy.URL
+	return f
 }
 
 // relay passes the bytes of streams to a gateway, until the test breaks it. It names a longer

@@ -155,18 +155,18 @@ func (p Push) body(to receiverFields) (pushBody, *Error) {
 	)
 }
 
-// httpBody is the body of a push in the HTTP API.
-func (p Push) httpBody(to receiverFields) ([]byte, *Error) {
+// request is a push in the HTTP API, without its path.
+func (p Push) request(to receiverFields, idempotencyKey string) (request, *Error) {
 	body, failure := p.body(to)
 	if failure != nil {
-		return nil, failure
+		return request{}, failure
 	}
 
 	if binary, isBinary := p.Data.([]byte); isBinary {
 		text := base64.StdEncoding.EncodeToString(binary)
 		body.DataB64 = &text
 	}
-	return mustMarshal(body), nil
+	return request{body: mustMarshal(body), idempotencyKey: idempotencyKey, trace: p.Trace, changes: true}, nil
 }
 
 // attempts describes the attempts of one push.

@@ -86,13 +86,16 @@ func (way *route) noteDial(address string) {
 
 // noteConnection takes the connection that carries a request, which may be one from the pool.
 func (way *route) noteConnection(connection net.Conn) {
+	way.mu.Lock()
+	defer way.mu.Unlock()
+	way.link = linkOf(connection)
+}
+
+func linkOf(connection net.Conn) *link {
 	if secured, ok := connection.(*tls.Conn); ok {
 		connection = secured.NetConn()
 	}
-
-	way.mu.Lock()
-	defer way.mu.Unlock()
-	way.link = connection.(*link)
+	return connection.(*link)
 }
 
 // mayHaveSent reports whether the request had a connection.
@@ -121,5 +124,6 @@ func (way *route) demote() { way.host.demote(way.addresses()...) }
 func (way *route) retirePool() {
 	if way.host.addressCount() > 1 && way.pool.CompareAndSwap(way.transport, way.transport.Clone()) {
 		way.transport.CloseIdleConnections()
+		way.streams.retire()
 	}
 }

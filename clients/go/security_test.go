@@ -57,12 +57,18 @@ type gatewayAddresses struct{ API, Clients string }
 // ownCluster starts one node and one gateway, with their files below a folder.
 func (s *scene) ownCluster(folder string, flags ...string) (gateway gatewayAddresses, node string) {
 	s.Helper()
-	flags = append([]string{"dev", "--ports=auto", "--directories=1", "--gateways=1", "--lease=60s"}, flags...)
+	gateways, node := s.ownGateways(folder, append(flags, "--gateways=1")...)
+	return gateways[0], node
+}
+
+func (s *scene) ownGateways(folder string, flags ...string) (gateways []gatewayAddresses, node string) {
+	s.Helper()
+	flags = append([]string{"dev", "--ports=auto", "--directories=1", "--lease=60s"}, flags...)
 	var ready struct{ Gateways, Directories []gatewayAddresses }
 	program := exec.Command(programPath, flags...)
 	program.Env = []string{"TMPDIR=" + folder}
 	s.ok(json.Unmarshal([]byte(s.run(program, `"ready":true`)), &ready))
-	return ready.Gateways[0], ready.Directories[0].API
+	return ready.Gateways, ready.Directories[0].API
 }
 
 func (s *scene) writeFile(content []byte) string {
@@ -140,6 +146,7 @@ func TestASecuredCluster(t *testing.T) {
 	settings := patient("https://" + gateway.API)
 	settings.Key = string(must(os.ReadFile(filepath.Join(data, "credentials/key"))))
 	settings.TLS = &tls.Config{RootCAs: authorities}
+	s.streamsKeepTheRightsOfKeys(settings)
 
 	// Only the cluster knows that this key has no app, and so has the lower limit for topics.
 	on := s.server(RegistrySettings{Settings: settings})

@@ -10,10 +10,13 @@ import (
 	"time"
 )
 
-// Service is the client of one cluster and app. Keep one for the whole program.
+// Service is the client of one cluster and app. Keep one for the whole program: its concurrent
+// lookups and pushes share one WebSocket, which closes after 10 s without a request.
 type Service struct {
 	cluster     *cluster
 	consistency Consistency
+	// consistencyQuery is the query of a request without other parameters.
+	consistencyQuery string
 }
 
 // Consistency says how fresh the directory must be for a lookup or a push.
@@ -38,7 +41,9 @@ func NewService(settings Settings) (*Service, error) {
 // WithConsistency returns a service that shares the connections of this one, and whose lookups and
 // pushes have this consistency.
 func (s *Service) WithConsistency(consistency Consistency) *Service {
-	return &Service{cluster: s.cluster, consistency: consistency}
+	derived := &Service{cluster: s.cluster, consistency: consistency}
+	derived.consistencyQuery = derived.query(url.Values{})
+	return derived
 }
 
 // Close ends all watches, and closes the idle connections. Open requests end with their contexts.
@@ -53,7 +58,13 @@ func (s *Service) Push(ctx context.Context, to Receiver, push Push) (PushResult,
 		return tried.failed(failure)
 	}
 
-	answer, failure := s.push(ctx, to.pushPath(), receiverFields{Topics: to.topics}, push, &tried)
+	r, failure := push.request(receiverFields{Topics: to.topics}, tried.idempotencyKey)
+	if failure != nil {
+		return tried.failed(failure)
+	}
+
+	var answer []byte
+	answer, tried.lost, failure = s.cluster.perform(ctx, s.pushOf(to, r), s.cluster.pushDeadline, push.Timeout)
 	if failure != nil {
 		return tried.failed(failure)
 	}
@@ -82,7 +93,7 @@ func (s *Service) PushToUsers(ctx context.Context, users []string, push Push) (m
 	failure := checkNames("users", users, userBytesMax)
 	if failure == nil {
 		var answer []byte
-		answer, failure = s.push(ctx, "/v1/users:push", receiverFields{Users: users}, push, &tried)
+		answer, failure = s.pushToList(ctx, users, push, &tried)
 		if failure == nil && (json.Unmarshal(answer, &report) != nil || report.Results == nil) {
 			failure = errForeign(true)
 		}
@@ -130,19 +141,14 @@ func (r usersReport) resultOf(entry userEntry, tried attempts) (PushResult, erro
 	return tried.failed(refusal{Error: cause, Queued: entry.Queued, AsOfRevision: entry.AsOfRevision}.asError(true))
 }
 
-// push sends all attempts of a push, and notes in tried whether one was lost.
-func (s *Service) push(
-	ctx context.Context, path string, to receiverFields, push Push, tried *attempts,
-) ([]byte, *Error) {
-	body, failure := push.httpBody(to)
+// pushToList sends all attempts of a push to users, and notes in tried whether one was lost.
+func (s *Service) pushToList(ctx context.Context, users []string, push Push, tried *attempts) ([]byte, *Error) {
+	r, failure := push.request(receiverFields{Users: users}, tried.idempotencyKey)
 	if failure != nil {
 		return nil, failure
 	}
 
-	r := request{
-		path: path + s.query(url.Values{}), body: body, idempotencyKey: tried.idempotencyKey, trace: push.Trace,
-		changes: true,
-	}
+	r.path = "/v1/users:push" + s.consistencyQuery
 	var answer []byte
 	answer, tried.lost, failure = s.cluster.repeat(ctx, r, s.cluster.pushDeadline, push.Timeout)
 	return answer, failure

@@ -3,12 +3,8 @@
 package switchboard
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
-	"strings"
 	"time"
 
 	"github.com/gorilla/websocket"
@@ -21,8 +17,6 @@ const (
 	// gets one tick, and so reads its socket before it believes the silence.
 	ticksPerHeartbeat = 4
 	silentTicks       = 10
-	// readBufferBytes limits no frame: a response has the replies of any number of clients.
-	readBufferBytes = 32 << 10
 )
 
 var (
@@ -78,55 +72,19 @@ func (r response) failure(changes bool) *Error {
 
 // dial opens a stream, and reads its hello. It runs without the lock.
 func (r *Registry) dial(way *route, within time.Duration) (*stream, *Error) {
-	deadline := time.Now().Add(within)
-	ctx, cancel := context.WithDeadline(r.ctx, deadline)
-	defer cancel()
-
-	dialer := websocket.Dialer{
-		NetDialContext:  way.connect,
-		TLSClientConfig: way.transport.TLSClientConfig,
-		ReadBufferSize:  readBufferBytes,
-	}
-	address := "ws" + strings.TrimPrefix(way.base, "http") + "/v1/sessions:stream"
 	header := way.header.Clone()
 	header.Set(descriptionHeader, describeProcess(r.settings.Application))
-
-	socket, refusal, err := dialer.DialContext(ctx, address, header)
-	if err != nil && refusal != nil {
-		// The dialer has the start of the body in memory, so reading it does not fail.
-		body, _ := io.ReadAll(refusal.Body)
-		failure := errorOf(refusal.StatusCode, body, false)
-		failure.Message = fmt.Sprintf("%d %s: %s", failure.Status, failure.refusal.Error.Code, failure.Message)
+	socket, first, failure := way.dialStream(r.ctx, "", header, within)
+	if failure != nil {
 		return nil, failure
-	}
-	if err != nil {
-		return nil, unsettled(false, err)
 	}
 
 	s := &stream{
-		registry: r, route: way, socket: socket, wakeWriter: make(chan struct{}, 1),
+		registry: r, route: way, socket: socket, hello: first, wakeWriter: make(chan struct{}, 1),
 		requests: map[uint64]func(response){}, cancels: map[uint64]func(){},
 	}
-	if err := s.readHello(deadline); err != nil {
-		socket.Close()
-		return nil, unsettled(false, fmt.Errorf("no hello of a carrier: %w", err))
-	}
+	s.clock.observe(first.Clock, clockNow())
 	return s, nil
-}
-
-func (s *stream) readHello(deadline time.Time) error {
-	if err := s.socket.SetReadDeadline(deadline); err != nil {
-		return err
-	}
-	if err := s.socket.ReadJSON(&s.hello); err != nil {
-		return err
-	}
-	if !s.hello.isValid() {
-		return errors.New("another first frame")
-	}
-
-	s.clock.observe(s.hello.Clock, clockNow())
-	return s.socket.SetReadDeadline(time.Time{})
 }
 
 func (s *stream) start() {
@@ -216,10 +174,8 @@ func (s *stream) read() {
 			frame, err = parseFrame(messageType, message)
 		}
 		if err != nil {
-			closure := &websocket.CloseError{}
-			errors.As(err, &closure)
 			mu.Lock()
-			s.close(closure.Code, err)
+			s.close(closeCode(err), err)
 			mu.Unlock()
 			return
 		}

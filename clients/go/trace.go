@@ -24,6 +24,17 @@ func (t Trace) addTo(header http.Header) {
 	}
 }
 
+// appendTo is addTo for a frame.
+func (t Trace) appendTo(frame []byte) []byte {
+	if fitsHeader(t.Parent) {
+		frame = appendField(frame, "traceparent", strings.Trim(t.Parent, " "))
+	}
+	if fitsHeader(t.State) {
+		frame = appendField(frame, "tracestate", strings.Trim(t.State, " "))
+	}
+	return frame
+}
+
 func fitsHeader(value string) bool {
 	return value != "" && len(value) <= textBytesMax && strings.IndexFunc(value, unicode.IsControl) < 0
 }
