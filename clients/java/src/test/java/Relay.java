@@ -9,6 +9,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.regex.Pattern;
 
 /**
  * TCP relay in front of one API, which loses responses and connections on demand. It names a longer
@@ -26,11 +27,17 @@ final class Relay implements AutoCloseable {
         REFUSE
     }
 
+    private static final String HANDSHAKE = "/v1/sessions:stream?session=false";
+    private static final String REFUSAL = "HTTP/1.1 403 Forbidden\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+
     final String url;
     /** Bytes of all requests. */
     final StringBuffer sent = new StringBuffer();
     final AtomicLong refusals = new AtomicLong();
     volatile Mode mode = Mode.OPEN;
+    volatile boolean refusesUpgrades;
+    /** Whether each hello names 1 as {@code pushes_max}. */
+    volatile boolean allowsOneOpenFrame;
 
     private final ServerSocket listener;
     private final Set<Socket> sockets = ConcurrentHashMap.newKeySet();
@@ -43,6 +50,24 @@ final class Relay implements AutoCloseable {
         this.listener = listener;
         url = "http://" + listener.getInetAddress().getHostAddress() + ":" + listener.getLocalPort();
         new Thread(() -> accept(URI.create(api))).start();
+    }
+
+    /** Number of the handshakes of services in {@link #sent}. */
+    long handshakes() {
+        return count(HANDSHAKE);
+    }
+
+    /** Number of all other HTTP requests there. */
+    long requests() {
+        return count(" HTTP/1.1\r\n") - handshakes();
+    }
+
+    boolean isIdle() {
+        return sockets.stream().allMatch(Socket::isClosed);
+    }
+
+    private long count(String part) {
+        return Pattern.compile(part, Pattern.LITERAL).matcher(sent.toString()).results().count();
     }
 
     /** Ends all connections, and refuses new ones. */
@@ -77,13 +102,21 @@ final class Relay implements AutoCloseable {
                     refusals.incrementAndGet();
                     client.close();
                 } else {
-                    Socket server = new Socket(api.getHost(), api.getPort());
-                    new Thread(() -> copy(client, server, true)).start();
-                    new Thread(() -> copy(server, client, false)).start();
+                    connect(client, api);
                 }
             }
         } catch (IOException closed) {
             // The test is over.
+        }
+    }
+
+    private void connect(Socket client, URI api) throws IOException {
+        try {
+            Socket server = new Socket(api.getHost(), api.getPort());
+            new Thread(() -> copy(client, server, true)).start();
+            new Thread(() -> copy(server, client, false)).start();
+        } catch (SocketException stopped) {
+            reset(client);
         }
     }
 
@@ -94,11 +127,17 @@ final class Relay implements AutoCloseable {
             byte[] buffer = new byte[1 << 16];
             for (int length = input.read(buffer); length > 0; length = input.read(buffer)) {
                 Mode now = isRequest ? Mode.OPEN : mode;
+                String text = new String(buffer, 0, length, StandardCharsets.ISO_8859_1);
                 if (isRequest) {
-                    sent.append(new String(buffer, 0, length, StandardCharsets.ISO_8859_1));
+                    sent.append(text);
+                }
+                if (refusesUpgrades && text.contains(HANDSHAKE)) {
+                    refusals.incrementAndGet();
+                    from.getOutputStream().write(REFUSAL.getBytes(StandardCharsets.ISO_8859_1));
+                    return;
                 }
                 if (now == Mode.OPEN) {
-                    to.getOutputStream().write(withLongHeartbeat(buffer, length));
+                    to.getOutputStream().write(withOwnLimits(text).getBytes(StandardCharsets.ISO_8859_1));
                 } else if (now != Mode.DROP_RESPONSES) {
                     return;
                 }
@@ -108,8 +147,9 @@ final class Relay implements AutoCloseable {
         }
     }
 
-    private static byte[] withLongHeartbeat(byte[] buffer, int length) {
-        String text = new String(buffer, 0, length, StandardCharsets.ISO_8859_1);
-        return text.replace("\"heartbeat_ms\":1000", "\"heartbeat_ms\":9999").getBytes(StandardCharsets.ISO_8859_1);
+    /** The text keeps its length, which the header of its frame has. */
+    private String withOwnLimits(String text) {
+        String patient = text.replace("\"heartbeat_ms\":1000", "\"heartbeat_ms\":9999");
+        return allowsOneOpenFrame ? patient.replace("\"pushes_max\":16384", "\"pushes_max\":    1") : patient;
     }
 }

@@ -38,7 +38,7 @@ import switchboard.service.Topic;
 import switchboard.service.Trace;
 import switchboard.service.User;
 
-/** Pushes, calls and lookups over HTTP. */
+/** Pushes, calls and lookups of a service. */
 final class ServiceTests extends Fixture {
     private static final Call PING = Call.of("ping", Map.of("n", 1)).timeout(PATIENCE).waitFor(PATIENCE);
 

@@ -84,8 +84,8 @@ record Api(String url, Map<String, String> headers) {
         return port < 0 ? usual : port;
     }
 
-    URI stream() {
-        return URI.create("ws" + url.substring("http".length()) + STREAM_PATH);
+    URI stream(String query) {
+        return URI.create("ws" + url.substring("http".length()) + STREAM_PATH + query);
     }
 
     @Override

@@ -88,18 +88,26 @@ abstract class Attempts<T> {
     private void next() {
         Endpoint endpoint = turn.next();
         attempt = send(endpoint);
-        attempt.whenComplete((answer, error) -> Threads.callback(() -> step(() -> {
-            if (error == null) {
-                result.complete(answered(answer));
-            } else {
-                messages.put(endpoint, error.getMessage());
-                failed(endpoint, (SwitchboardException) error);
-                step(this::proceed);
-            }
-        })));
+        // Unlike `whenComplete`, `handle` wraps no error in a further exception.
+        attempt.handle((answer, error) -> {
+            Threads.callback(() -> step(() -> ended(endpoint, answer, error)));
+            return null;
+        });
 
         if (result.isDone()) {
             abandon();
+        }
+    }
+
+    private void ended(Endpoint endpoint, JsonNode answer, Throwable error) {
+        if (error == null) {
+            result.complete(answered(answer));
+        } else if (error instanceof SwitchboardException failure) {
+            messages.put(endpoint, failure.getMessage());
+            failed(endpoint, failure);
+            step(this::proceed);
+        } else {
+            result.completeExceptionally(error);
         }
     }
 

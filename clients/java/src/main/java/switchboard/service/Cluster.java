@@ -20,9 +20,15 @@ final class Cluster {
     private static final HttpResponse.BodyHandler<String> TEXT = HttpResponse.BodyHandlers.ofString();
 
     /** Request. Body, key and trace may be null. {@code changes}: it can have an effect. */
-    record Request(String method, String path, String body, boolean changes, String idempotencyKey, Trace trace) {
+    record Request(String method, String path, String body, boolean changes, String idempotencyKey, Trace trace)
+            implements Operation {
         Request(String method, String path, String body, boolean changes) {
             this(method, path, body, changes, null, null);
+        }
+
+        @Override
+        public CompletableFuture<JsonNode> send(Cluster cluster, Endpoint endpoint, long withinMs) {
+            return cluster.send(endpoint, this, withinMs);
         }
     }
 
@@ -31,7 +37,7 @@ final class Cluster {
     final long pushDeadlineMs;
     final long attemptMs;
 
-    /** Actions that end the open requests and watches. */
+    /** Actions that end the open requests, streams and watches. */
     private final Set<Runnable> closers = ConcurrentHashMap.newKeySet();
     private volatile boolean isClosed;
 
@@ -78,9 +84,7 @@ final class Cluster {
         SingleUseBody body = request.body == null ? null : new SingleUseBody(request.body);
         Consumer<String> fail = why -> {
             boolean mayHaveLeft = body == null || !body.withdraw();
-            String code =
-                    request.changes && mayHaveLeft ? SwitchboardException.UNKNOWN : SwitchboardException.UNAVAILABLE;
-            result.completeExceptionally(new SwitchboardException(code, why));
+            result.completeExceptionally(SwitchboardException.unanswered(why, request.changes && mayHaveLeft));
         };
 
         Runnable closer = () -> fail.accept("the client was closed");
@@ -129,7 +133,7 @@ final class Cluster {
             builder.header("Accept", "application/x-ndjson");
         }
         if (request.trace != null) {
-            request.trace.addTo(builder);
+            request.trace.forEach(builder::header);
         }
         if (request.idempotencyKey != null) {
             builder.header("Idempotency-Key", request.idempotencyKey);

@@ -62,7 +62,7 @@ public abstract class ClusterSettings<B> {
         return self();
     }
 
-    /** Time for one attempt of an HTTP request. The default is 4 s. */
+    /** Time for one attempt of a request. The default is 4 s. */
     public B attempt(Duration value) {
         attemptMs = Names.millis("attempt", value, 1, TIME_MS_MAX);
         return self();

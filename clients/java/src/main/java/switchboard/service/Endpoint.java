@@ -6,6 +6,9 @@ import java.net.ConnectException;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.net.http.HttpClient;
+import java.net.http.WebSocket;
+import java.time.Duration;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 import java.util.function.Supplier;
@@ -13,6 +16,7 @@ import java.util.function.Supplier;
 /** One address of an API, with the HTTP client that dials it. */
 final class Endpoint {
     final Api api;
+    final StreamSlot streamSlot = new StreamSlot(this);
 
     private final String label;
     private final Supplier<HttpClient> newClient;
@@ -60,6 +64,16 @@ final class Endpoint {
         } catch (UncheckedIOException error) {
             return CompletableFuture.failedFuture(new ConnectException(error.getCause().getMessage()));
         }
+    }
+
+    /** Starts the handshake of a stream, with these headers beside those of the API. */
+    CompletableFuture<WebSocket> openStream(String query, Map<String, String> headers, long withinMs, Frames frames) {
+        return exchange(client -> {
+            WebSocket.Builder builder = client.newWebSocketBuilder().connectTimeout(Duration.ofMillis(withinMs));
+            api.headers().forEach(builder::header);
+            headers.forEach(builder::header);
+            return builder.buildAsync(api.stream(query), frames);
+        });
     }
 
     void close() {

@@ -1,6 +1,7 @@
 package switchboard.service;
 
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Collection;
 import java.util.Collections;
 import java.util.LinkedHashSet;
@@ -37,9 +38,12 @@ final class Endpoints {
 
     /** Order for a request: that of the settings, with the endpoints that have failed last. */
     synchronized Collection<Endpoint> forRequest() {
-        Set<Endpoint> turn = new LinkedHashSet<>(from(0));
-        failed.retainAll(turn);
+        List<Endpoint> turn = from(0);
+        if (failed.isEmpty()) {
+            return turn;
+        }
 
+        failed.retainAll(turn);
         turn.removeAll(failed);
         turn.addAll(failed);
         return turn;
@@ -72,6 +76,8 @@ final class Endpoints {
     }
 
     private CompletableFuture<Void> forAllHosts(Function<Host, CompletableFuture<Void>> start) {
-        return CompletableFuture.allOf(hosts.stream().map(start).toArray(CompletableFuture<?>[]::new));
+        CompletableFuture<?>[] lookups = new CompletableFuture<?>[hosts.size()];
+        Arrays.setAll(lookups, index -> start.apply(hosts.get(index)));
+        return CompletableFuture.allOf(lookups);
     }
 }

@@ -1,6 +1,5 @@
 package switchboard.service;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.io.ByteArrayOutputStream;
 import java.net.http.WebSocket;
 import java.nio.ByteBuffer;
@@ -20,7 +19,7 @@ final class Frames implements WebSocket.Listener {
         void opened(WebSocket socket);
 
         /** {@code payload} is null for a text message. */
-        void received(JsonNode frame, byte[] payload);
+        void received(String json, byte[] payload);
 
         void ended(int code, String reason);
     }
@@ -97,7 +96,7 @@ final class Frames implements WebSocket.Listener {
 
     private void pass(String json, byte[] payload) {
         try {
-            handler.received(Json.readFrame(json), payload);
+            handler.received(json, payload);
         } catch (IllegalArgumentException error) {
             throw new IllegalStateException("a malformed frame: " + error.getMessage(), error);
         }

@@ -10,9 +10,11 @@ public final class Freshness {
     static final Freshness DEFAULT = new Freshness(Map.of());
 
     private final Map<String, String> parameters;
+    private final String query;
 
     private Freshness(Map<String, String> parameters) {
         this.parameters = parameters;
+        this.query = Names.query(parameters);
     }
 
     /** State that a majority has confirmed after the start of the request. */
@@ -42,6 +44,11 @@ public final class Freshness {
     }
 
     String query() {
-        return Names.query(parameters);
+        return query;
+    }
+
+    /** The query as a further field of a frame. Its percent-encoding needs no escapes in JSON. */
+    String frameField() {
+        return query.isEmpty() ? "" : ",\"query\":\"" + query.substring(1) + "\"";
     }
 }

@@ -1,5 +1,7 @@
 package switchboard.service;
 
+import com.fasterxml.jackson.core.JsonParser;
+import com.fasterxml.jackson.core.io.JsonStringEncoder;
 import com.fasterxml.jackson.databind.DeserializationFeature;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -16,6 +18,7 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Set;
 import java.util.function.Function;
+import java.util.regex.Pattern;
 
 /** Reading and writing of JSON. */
 final class Json {
@@ -28,6 +31,9 @@ final class Json {
 
     /** Levels of a response within which all its payloads begin. */
     private static final int ENVELOPE_DEPTH_MAX = 8;
+
+    /** Escape that Jackson never writes, and on which parsers can disagree. */
+    private static final Pattern FOREIGN_ESCAPE = Pattern.compile("\\\\u(?!00\\p{XDigit}{2})");
 
     /** Nodes without the infinity that Jackson 2.14 makes of a number too large for a double. */
     private static final class FiniteNodes extends JsonNodeFactory {
@@ -65,6 +71,26 @@ final class Json {
             return Names.wellFormed(MAPPER.writeValueAsString(value));
         } catch (IOException | StackOverflowError error) {
             throw new IllegalArgumentException("the value has no JSON form: " + error, error);
+        }
+    }
+
+    /** The same for a text, at less cost. */
+    static String quote(String text) {
+        StringBuilder quoted = new StringBuilder(text.length() + 2).append('"');
+        JsonStringEncoder.getInstance().quoteAsString(Names.wellFormed(text), quoted);
+        return quoted.append('"').toString();
+    }
+
+    /** Whether a text is certainly one JSON value. Jackson writes raw values without a check. */
+    static boolean isValue(String text) {
+        if (text.contains("\\u") && FOREIGN_ESCAPE.matcher(text).find()) {
+            return false;
+        }
+
+        try (JsonParser parser = MAPPER.getFactory().createParser(text)) {
+            return parser.nextToken() != null && parser.skipChildren().nextToken() == null;
+        } catch (IOException | IllegalStateException malformedOrBeyondLimits) {
+            return false;
         }
     }
 

@@ -75,15 +75,18 @@ final class Names {
         return text.substring(0, rest.position());
     }
 
-    /** Name as one segment of a path, or as the value of a parameter. */
-    static String segment(String name) {
-        // Without its name, a path would be that of another route.
+    /** Refuses a missing name, without which a path would be that of another route. */
+    static String required(String name) {
         if (name == null || name.isEmpty()) {
             throw new IllegalArgumentException("a name is missing or empty");
         }
+        return name;
+    }
 
+    /** Name as one segment of a path, or as the value of a parameter. */
+    static String segment(String name) {
         StringBuilder encoded = new StringBuilder();
-        for (byte unit : wellFormed(name).getBytes(StandardCharsets.UTF_8)) {
+        for (byte unit : wellFormed(required(name)).getBytes(StandardCharsets.UTF_8)) {
             if (unit == '-' || unit == '_' || unit > 0 && Character.isLetterOrDigit(unit)) {
                 encoded.append((char) unit);
             } else {

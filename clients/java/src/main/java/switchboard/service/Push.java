@@ -173,6 +173,11 @@ public final class Push {
         return bytes == null ? Names.bytes(json) : (bytes.length + 2L) / 3 * 4;
     }
 
+    /** Whether the payload can share a stream, which one malformed frame would end. */
+    boolean fitsStream() {
+        return payloadBytes() < StreamRequest.BYTES_MAX && (json == null || Json.isValue(json));
+    }
+
     private Push with(Consumer<Options> change) {
         Options copy = new Options();
         copy.fields.setAll(options.fields);

@@ -3,15 +3,16 @@ package switchboard.service;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.Collection;
 import java.util.List;
+import java.util.function.Supplier;
 
 /** Receiver of a push. */
 public final class Receiver {
-    /** Route for this receiver. */
-    final String path;
     /** Field that names this receiver in a batch and on the stream. */
     final ObjectNode field;
 
-    private Receiver(String path, ObjectNode field) {
+    private final Supplier<String> path;
+
+    private Receiver(Supplier<String> path, ObjectNode field) {
         this.path = path;
         this.field = field;
     }
@@ -33,7 +34,7 @@ public final class Receiver {
 
     /** The subscribers of up to 256 topics, each of them once. */
     public static Receiver topics(Collection<String> topics) {
-        return new Receiver("/v1/topics:push", Json.object().set("topics", Json.array(List.copyOf(topics))));
+        return new Receiver(() -> "/v1/topics:push", Json.object().set("topics", Json.array(List.copyOf(topics))));
     }
 
     /** The process that has this session. */
@@ -43,7 +44,12 @@ public final class Receiver {
 
     /** Every connection. */
     public static Receiver all() {
-        return new Receiver("/v1/broadcast", Json.object().put("all", true));
+        return new Receiver(() -> "/v1/broadcast", Json.object().put("all", true));
+    }
+
+    /** Route for this receiver. */
+    String path() {
+        return path.get();
     }
 
     /** Whether a push leaves out the receivers that come after its start. */
@@ -52,6 +58,7 @@ public final class Receiver {
     }
 
     private static Receiver named(String kind, String name) {
-        return new Receiver("/v1/" + kind + "s/" + Names.segment(name) + "/push", Json.object().put(kind, name));
+        ObjectNode field = Json.object().put(kind, Names.required(name));
+        return new Receiver(() -> "/v1/" + kind + "s/" + Names.segment(name) + "/push", field);
     }
 }

@@ -11,7 +11,7 @@ final class RepeatedRequest<T> extends Attempts<T> {
         T read(JsonNode answer, boolean lost);
     }
 
-    private final Cluster.Request request;
+    private final Operation request;
     private final long waitMs;
     private final Reader<T> reader;
     private final Function<SwitchboardException, T> recovery;
@@ -19,7 +19,7 @@ final class RepeatedRequest<T> extends Attempts<T> {
     private long retryAfterMs;
 
     /** {@code waitMs} is the time that the request asks the cluster to wait. */
-    RepeatedRequest(Cluster cluster, Cluster.Request request, long deadlineMs, long waitMs, Reader<T> reader,
+    RepeatedRequest(Cluster cluster, Operation request, long deadlineMs, long waitMs, Reader<T> reader,
             Function<SwitchboardException, T> recovery) {
         super(cluster, deadlineMs + waitMs);
         this.request = request;
@@ -34,7 +34,7 @@ final class RepeatedRequest<T> extends Attempts<T> {
 
     @Override
     CompletableFuture<JsonNode> send(Endpoint endpoint) {
-        return cluster.send(endpoint, request, Math.max(1, Math.min(leftMs(), cluster.attemptMs + waitMs)));
+        return request.send(cluster, endpoint, Math.max(1, Math.min(leftMs(), cluster.attemptMs + waitMs)));
     }
 
     @Override

@@ -17,8 +17,12 @@ import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
+import java.util.function.Supplier;
 
-/** Client of the HTTP API for one cluster and app. It is thread-safe; keep one for the program. */
+/**
+ * Client of the API for one cluster and app. It is thread-safe; keep one for the program, because
+ * its lookups and pushes share one WebSocket.
+ */
 public final class Service implements Sender, AutoCloseable {
     /** Members of a topic, or bans, in one request. */
     private static final String PAGE = "1000";
@@ -84,7 +88,17 @@ public final class Service implements Sender, AutoCloseable {
     public CompletableFuture<PushResult> push(Receiver receiver, Push push) {
         String key = push.keyOrRandom();
         ObjectNode body = receiver.field.has("topics") ? push.bodyForList().setAll(receiver.field) : push.body();
-        Cluster.Request request = post(receiver.path, body, key, push.trace());
+        Supplier<Cluster.Request> route = () -> post(receiver.path(), body, key, push.trace());
+
+        Operation request;
+        if (push.fitsStream()) {
+            ObjectNode addressed = Json.object().put("idempotency_key", key);
+            addressed.setAll(receiver.field);
+            addressed.setAll(body);
+            request = StreamRequest.push(Json.write(addressed), freshness, push.trace(), route);
+        } else {
+            request = route.get();
+        }
 
         return new RepeatedRequest<>(cluster, request, push.deadlineMs(cluster), push.timeoutMs(),
                 (answer, lost) -> PushResult.of(answer, key, lost), error -> unsent(error, key)).start();
@@ -138,23 +152,23 @@ public final class Service implements Sender, AutoCloseable {
 
     /** Looks up a user. */
     public CompletableFuture<User> user(String user) {
-        return read("/v1/users/" + Names.segment(user) + freshness.query(), null,
-                body -> User.of(user, body, body.path("revision").asLong()));
+        return read(lookup("user", user), body -> User.of(user, body, body.path("revision").asLong()));
     }
 
     /** Looks up at most 10,000 users at one revision. */
     public CompletableFuture<Map<String, User>> users(Collection<String> users) {
         List<String> names = List.copyOf(users);
-        return read("/v1/users:lookup" + freshness.query(), Json.write(Map.of("users", names)), body ->
+        String list = Json.write(Map.of("users", names));
+        Operation request = StreamRequest.lookup(list, freshness,
+                () -> new Cluster.Request("POST", "/v1/users:lookup" + freshness.query(), list, false));
+
+        return read(request, body ->
                 byName(names, user -> User.of(user, body.path("users").path(user), body.path("revision").asLong())));
     }
 
     /** Looks up a connection. */
     public CompletableFuture<Optional<Connection>> connection(String id) {
-        String path = "/v1/connections/" + Names.segment(id) + freshness.query();
-        Cluster.Request request = new Cluster.Request("GET", path, null, false);
-
-        return new RepeatedRequest<Optional<Connection>>(cluster, request, cluster.deadlineMs, 0,
+        return new RepeatedRequest<Optional<Connection>>(cluster, lookup("connection", id), cluster.deadlineMs, 0,
                 (body, lost) -> Optional.of(Connection.of(body, Json.text(body, "user"))),
                 error -> error.body().has("as_of_revision") ? Optional.empty() : RepeatedRequest.rethrow(error))
                 .start();
@@ -162,7 +176,7 @@ public final class Service implements Sender, AutoCloseable {
 
     /** Counts the subscribers of a topic. */
     public CompletableFuture<Topic> topic(String topic) {
-        return read("/v1/topics/" + Names.segment(topic) + freshness.query(), null,
+        return read(lookup("topic", topic),
                 body -> new Topic(topic, Json.required(body, "connections").asLong(), Json.texts(body.path("gateways")),
                         body.path("at_least").asBoolean(), body.path("revision").asLong()));
     }
@@ -273,7 +287,7 @@ public final class Service implements Sender, AutoCloseable {
 
     /** Lists the message rules in the order of their names. */
     public CompletableFuture<List<MessageRule>> messageRules() {
-        return read("/v1/message-rules" + freshness.query(), null,
+        return read(get("/v1/message-rules" + freshness.query()),
                 body -> Json.list(Json.required(body, "rules"), MessageRule::of));
     }
 
@@ -289,7 +303,7 @@ public final class Service implements Sender, AutoCloseable {
 
     /** Lists the member rules in the order of their names. */
     public CompletableFuture<List<MemberRule>> memberRules() {
-        return read("/v1/member-rules" + freshness.query(), null,
+        return read(get("/v1/member-rules" + freshness.query()),
                 body -> Json.list(Json.required(body, "rules"), MemberRule::of));
     }
 
@@ -314,7 +328,7 @@ public final class Service implements Sender, AutoCloseable {
 
     /** Lists the subscriptions and memberships of a user. */
     public CompletableFuture<UserTopics> userTopics(String user) {
-        return read("/v1/users/" + Names.segment(user) + "/topics" + freshness.query(), null, UserTopics::of);
+        return read(get("/v1/users/" + Names.segment(user) + "/topics" + freshness.query()), UserTopics::of);
     }
 
     /** Ends all open requests and watches, also those of the views of this service. */
@@ -324,7 +338,7 @@ public final class Service implements Sender, AutoCloseable {
     }
 
     private CompletableFuture<List<JsonNode>> pages(String path, Freshness query, List<JsonNode> pages) {
-        return read(path + query.query(), null, page -> page).thenCompose(page -> {
+        return read(get(path + query.query()), page -> page).thenCompose(page -> {
             pages.add(page);
 
             String cursor = Json.text(page, "next_cursor");
@@ -335,7 +349,7 @@ public final class Service implements Sender, AutoCloseable {
     }
 
     private CompletableFuture<List<Ban>> bans(Freshness query, List<Ban> bans) {
-        return read("/v1/bans" + query.query(), null, page -> page).thenCompose(page -> {
+        return read(get("/v1/bans" + query.query()), page -> page).thenCompose(page -> {
             bans.addAll(Json.list(Json.required(page, "bans"), Ban::of));
 
             String cursor = Json.text(page, "next_cursor");
@@ -368,10 +382,19 @@ public final class Service implements Sender, AutoCloseable {
         }).start();
     }
 
-    private <T> CompletableFuture<T> read(String path, String body, Function<JsonNode, T> convert) {
-        Cluster.Request request = new Cluster.Request(body == null ? "GET" : "POST", path, body, false);
+    private <T> CompletableFuture<T> read(Operation request, Function<JsonNode, T> convert) {
         return new RepeatedRequest<T>(cluster, request, cluster.deadlineMs, 0, (answer, lost) -> convert.apply(answer),
                 RepeatedRequest::rethrow).start();
+    }
+
+    /** Lookup of one user, connection or topic. */
+    private Operation lookup(String kind, String name) {
+        return StreamRequest.lookup("{\"" + kind + "\":" + Json.quote(Names.required(name)) + "}", freshness,
+                () -> get("/v1/" + kind + "s/" + Names.segment(name) + freshness.query()));
+    }
+
+    private static Cluster.Request get(String path) {
+        return new Cluster.Request("GET", path, null, false);
     }
 
     private Cluster.Request post(String path, JsonNode body, String key, Trace trace) {

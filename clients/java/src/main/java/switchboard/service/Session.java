@@ -163,7 +163,7 @@ final class Session implements Carriers.Owner {
                 .put("attachment", ++attachments)
                 .put("kinds", true)
                 // The JDK hides the own end of a WebSocket.
-                .put("socket", stream.endpoint.api.stream().getAuthority())
+                .put("socket", stream.endpoint.api.stream("").getAuthority())
                 .put("reattach_ms", reattachMs);
         if (sockets.session() != null) {
             body.put("session", sockets.session());

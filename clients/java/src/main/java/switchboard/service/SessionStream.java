@@ -4,7 +4,6 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.net.http.WebSocket;
 import java.net.http.WebSocketHandshakeException;
-import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -20,7 +19,17 @@ final class SessionStream {
     private static final long ACK_MS = 20;
 
     /** Limits that a carrier names in its first frame. */
-    record Limits(long heartbeatMs, int frameBytesMax, int pushesMax, int pushBytesMax) { }
+    record Limits(long heartbeatMs, int frameBytesMax, int pushesMax, int pushBytesMax) {
+        static Limits of(JsonNode hello) {
+            return new Limits(hello.path("heartbeat_ms").asLong(), hello.path("frame_bytes_max").asInt(),
+                    hello.path("pushes_max").asInt(), hello.path("push_bytes_max").asInt());
+        }
+
+        /** Time without a frame after which the carrier counts as silent. */
+        long silenceMs() {
+            return heartbeatMs * 5 / 2;
+        }
+    }
 
     /** Receiver of a response. It is never called after the stream has closed. */
     interface Responder {
@@ -82,14 +91,7 @@ final class SessionStream {
 
     /** Only {@code withinMs} ends a handshake without a response; {@link #close} can't. */
     void open(String description, long withinMs) {
-        CompletableFuture<WebSocket> opening = endpoint.exchange(http -> {
-            WebSocket.Builder builder = http.newWebSocketBuilder().connectTimeout(Duration.ofMillis(withinMs));
-            endpoint.api.headers().forEach(builder::header);
-            builder.header(Description.HEADER, description);
-            return builder.buildAsync(endpoint.api.stream(), frames);
-        });
-
-        opening.exceptionally(error -> {
+        endpoint.openStream("", Map.of(Description.HEADER, description), withinMs, frames).exceptionally(error -> {
             reactor.execute(() -> refused(Cluster.unwrap(error)));
             return null;
         });
@@ -198,16 +200,14 @@ final class SessionStream {
     private void greet(JsonNode hello) {
         if (limits == null) {
             gateway = Json.text(hello, "gateway");
-            limits = new Limits(hello.path("heartbeat_ms").asLong(), hello.path("frame_bytes_max").asInt(),
-                    hello.path("pushes_max").asInt(), hello.path("push_bytes_max").asInt());
+            limits = Limits.of(hello);
             watchSilence();
             listener.helloReceived(this);
         }
     }
 
     private void watchSilence() {
-        long limitMs = limits.heartbeatMs * 5 / 2;
-        long leftMs = frames.heardAt() + limitMs - Threads.now();
+        long leftMs = frames.heardAt() + limits.silenceMs() - Threads.now();
         silence.expect(leftMs > 0 ? leftMs : limits.heartbeatMs, this::watchSilence);
 
         if (leftMs <= 0) {
@@ -265,7 +265,8 @@ final class SessionStream {
         }
 
         @Override
-        public void received(JsonNode frame, byte[] payload) {
+        public void received(String json, byte[] payload) {
+            JsonNode frame = Json.readFrame(json);
             long arrivedAt = frames.heardAt();
             reactor.execute(() -> {
                 if (!isClosed) {

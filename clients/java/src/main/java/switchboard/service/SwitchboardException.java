@@ -31,11 +31,17 @@ public final class SwitchboardException extends RuntimeException {
     }
 
     private SwitchboardException(String code, String message, int status, Duration retryAfter, ObjectNode body) {
-        super(message);
+        // `offline` is a usual result of a push, and a stack trace would cost more than the push.
+        super(message, null, true, !code.equals("offline"));
         this.code = code;
         this.status = status;
         this.retryAfter = retryAfter;
         this.body = body;
+    }
+
+    /** Failure of an attempt that has got no response. */
+    static SwitchboardException unanswered(String why, boolean mayHaveApplied) {
+        return new SwitchboardException(mayHaveApplied ? UNKNOWN : UNAVAILABLE, why);
     }
 
     /** Error in the format of the API. {@code changes} says whether the request has an effect. */

@@ -1,7 +1,7 @@
 package switchboard.service;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import java.net.http.HttpRequest;
+import java.util.function.BiConsumer;
 import java.util.regex.Pattern;
 
 /**
@@ -18,15 +18,16 @@ public record Trace(String traceparent, String tracestate) {
         return parent == null ? null : new Trace(parent, Json.text(frame, "tracestate"));
     }
 
-    void addTo(HttpRequest.Builder request) {
-        add(request, "traceparent", traceparent);
-        add(request, "tracestate", tracestate);
+    /** Passes on the names and values for the headers of a request, or the fields of a frame. */
+    void forEach(BiConsumer<String, String> field) {
+        add(field, "traceparent", traceparent);
+        add(field, "tracestate", tracestate);
     }
 
     /** Leaves out a value that no header can hold, because an invalid context fails no request. */
-    private static void add(HttpRequest.Builder request, String name, String value) {
+    private static void add(BiConsumer<String, String> field, String name, String value) {
         if (value != null && HEADER_VALUE.matcher(value).matches()) {
-            request.header(name, value);
+            field.accept(name, value);
         }
     }
 }
