@@ -44,10 +44,10 @@ def setUpModule() -> None:
         reader.update(apis=api, ca=ca, key=create_key(http, "read", users=["acme:*"], topics=["acme:*"]))
 
 
-def create_key(http: httpx.Client, role: str, **patterns: list[str]) -> str:
+def create_key(http: httpx.Client, role: str, **fields: object) -> str:
     # On a busy machine, the cluster can give up a write.
     for _ in range(20):
-        response = http.post("/v1/keys", json={"name": unique(role), "roles": [role], **patterns})
+        response = http.post("/v1/keys", json={"name": unique(role), "roles": [role], **fields})
         if not response.is_server_error:
             break
     return str(response.raise_for_status().json()["key"])

@@ -72,12 +72,11 @@ class Silent(Recorder):
     def __init__(self) -> None:
         super().__init__()
         self.may_answer = asyncio.Event()
-        self.reply: object = None
 
     async def ask(self, message: Message) -> object:
         self.messages.append(message)
         await self.may_answer.wait()
-        return self.reply
+        return None
 
 
 def comparable(result: object) -> str:
@@ -364,6 +363,22 @@ class Loop(StreamTest):
 
         self.assertEqual(((await other).delivered, sorted(client.data), wire.streams), (1, ["other", "written"], 1))
 
+    async def test_an_unreadable_response_spoils_no_other(self) -> None:
+        user = unique("user")
+        opening = {"gateway": unique("deep"), "nonce": "n", "lease_ms": 60_000}
+        async with httpx.AsyncClient(base_url=APIS[0], timeout=PATIENCE, trust_env=False) as http:
+            session = (await http.post("/v1/sessions:sync", json=opening)).json()["session"]
+        self.addAsyncCleanup(self.end_session, session)
+        operation = {"op": "register", "serial": 1, "user": user, "meta": {"number": "NUMBER"}}
+        body = json.dumps({**opening, "session": session, "ops": [operation]}).replace('"NUMBER"', "1e999")
+        self.assertEqual(await self.post("/v1/sessions:sync", body.encode()), 200)
+
+        wire = await self.wire()
+        service = await self.on_stream(wire.url)
+        odd, other = await asyncio.gather(service.user(user), service.user("other"))
+
+        self.assertEqual((odd.connections[0].meta, other.user, wire.streams), (None, "other", 1))
+
     async def test_an_idle_and_a_silent_stream_are_closed(self) -> None:
         for limit in "IDLE", "SILENT_HEARTBEATS":
             service = await self.on_stream(APIS[0])
@@ -413,6 +428,13 @@ class Keys(StreamTest):
                 service = await self.on_stream(api, key=admin, ca=ca, app=app)
                 (found,) = await self.assert_equals_routes(service, [lookup(client.user)])
                 self.assertEqual(found.online, app is not None)
+
+        # A sender that awaits each receipt waits out the rate limit.
+        limited = create_key(http, "push", rate_per_second=2)
+        sender = Sender(RelaySettings(unique("$test"), api, key=limited, ca=ca, deadline=PATIENCE))
+        self.addAsyncCleanup(sender.close)
+        for _ in range(4):
+            self.assertIsNone((await asyncio.wrap_future(sender.request(b"", ["room"]))).error)
 
         (name,) = [one["name"] for one in http.get("/v1/keys").json()["keys"] if one["roles"] == ["read"]]
         await eventually(lambda: not http.delete(f"/v1/keys/{name}").is_server_error)

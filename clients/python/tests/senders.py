@@ -1,6 +1,7 @@
 """Senders beside a receiver that does not answer, and pushes that their registry gives up."""
 
 import asyncio
+from dataclasses import replace
 from unittest.mock import patch
 
 from kit import APIS, PATIENCE, ClusterTest, Recorder, eventually, unique
@@ -27,7 +28,8 @@ class SilentReceiver(ClusterTest):
             await held(relay, self.base)
         await held(self.healthy.relay, self.room)
 
-        self.sender = Sender(self.healthy.settings)
+        self.wire = await self.relay()
+        self.sender = Sender(replace(self.healthy.settings, apis=self.wire.url))
         self.addAsyncCleanup(self.sender.close)
         self.addCleanup(self.answers.set)
 
@@ -48,15 +50,26 @@ class SilentReceiver(ClusterTest):
         await eventually(lambda: not self.sender.queued_messages)
         self.assertEqual((self.unanswered, self.healthy.lost), ([b"1", b"3"], 0))
 
-    async def test_the_open_messages_arrive_once_after_the_loss_of_their_batch(self) -> None:
+    async def test_the_open_messages_arrive_once_after_the_loss_of_their_stream(self) -> None:
         await asyncio.gather(self.send(b"1", self.room), self.send(b"2", self.base))
 
-        self.sender._batch._cursor = "2.1.gone"
+        self.wire.cut()
         await self.send(b"3", self.room)
 
         self.answers.set()
         await eventually(lambda: not self.sender.queued_messages)
         self.assertEqual((self.healthy.messages, self.unanswered, self.healthy.lost), ([b"1", b"2", b"3"], [b"2"], 0))
+
+    async def test_no_caller_goes_on_before_the_gateway_has_its_message(self) -> None:
+        await self.send(b"1", self.room)
+        self.wire.upward.clear()
+        receipt = self.sender.request(b"2", [self.base])
+
+        await eventually(lambda: any(item.marked_on for item in self.sender._link._items.values()))
+        self.assertFalse(receipt.done())
+
+        self.wire.resume()
+        self.assertIsNone((await asyncio.wait_for(asyncio.wrap_future(receipt), PATIENCE)).error)
 
     async def test_a_new_session_does_not_overtake_the_open_messages(self) -> None:
         await self.send(b"1", self.base)

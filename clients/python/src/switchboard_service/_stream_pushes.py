@@ -73,7 +73,8 @@ class StreamPush:
 
 
 class StreamPushes:
-    def __init__(self, reporter: ErrorReporter, encoder: Encoder | None, losses: LostPushes) -> None:
+    def __init__(self, reporter: ErrorReporter, encoder: Encoder | None, losses: LostPushes | None) -> None:
+        """Without `losses`, the sender of each push reports its loss."""
         self._encoder = encoder
         self._reporter = reporter
         self._overflow = ErrorReporter()
@@ -209,7 +210,9 @@ class StreamPushes:
 
     def _report_loss(self, entry: StreamPush, result: Json | SwitchboardError) -> None:
         """Reports a failed push once no stream has it. Until then, it may still arrive."""
-        if entry.receiver and isinstance(result, SwitchboardError) and is_transient(result) and result.status != LATE:
+        if not self._losses or not entry.receiver:
+            return
+        if isinstance(result, SwitchboardError) and is_transient(result) and result.status != LATE:
             self._losses.add(entry.receiver, result)
 
     def give_up(self, entry: StreamPush, when: str) -> None:

@@ -12,7 +12,7 @@ import httpx
 from ._calls import CallResult, ClientCall
 from ._connections import attempt_of, sending
 from ._errors import SwitchboardError, no_answer, refusal
-from ._failover import Attempts, Call, Cluster, Round
+from ._failover import Attempts, Call, Cluster
 from ._multiplexing.core import Outcome, State
 from ._pools import AsyncPools, Authorities, Pools
 from ._reading import read_json
@@ -113,11 +113,6 @@ class AsyncTransport:
                     await asyncio.sleep(attempts.failed(error))
         except SwitchboardError as error:
             return call.recover(error)
-
-    async def attempt(self, call: Call[T], turn: Round, within: float | None = None) -> T:
-        """Sends a call once, to the next address of a round."""
-        request = turn.request(call, within or self.cluster.attempt)
-        return call.read(await self._send(call, request), False)
 
     async def call_client(self, call: ClientCall) -> CallResult:
         """Carries out a call to a client, which reaches the client at most once. A cancellation

@@ -23,13 +23,14 @@ class AsyncStream(Multiplexer[WebSocket]):
         # The request that happens to come first must not lend its context to the stream.
         self._context = contextvars.Context()
         self._opened = asyncio.Event()
-        self._opening = asyncio.create_task(self._open_socket(tls), context=contextvars.Context())
-        self._opening.add_done_callback(lambda _: self._give_up_opening(), context=self._context)
 
         self._is_write_due = False
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
         self._checked_at = -math.inf
+
+        self._opening = asyncio.create_task(self._open_socket(tls), context=contextvars.Context())
+        self._opening.add_done_callback(lambda _: self._give_up_opening(), context=self._context)
 
     async def await_hello(self, attempts: Attempts) -> None:
         # A burst of calls can block the loop, and must not end as one of HTTP requests.

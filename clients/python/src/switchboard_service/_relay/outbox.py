@@ -3,8 +3,10 @@
 import asyncio
 import contextlib
 import contextvars
+import itertools
 import threading
 import time
+import uuid
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from dataclasses import dataclass, field
@@ -14,6 +16,7 @@ from .._encoding import Json
 from .._errors import SwitchboardError, is_transient
 from .._losses import LossReporter, MissedNotices
 from .._send_queue import SendQueue
+from .._stream_pushes import StreamPush, StreamPushes
 from .._waiting import pause, running_loop
 from .envelopes import ALL_TOPICS, MESSAGE_BYTES_MAX, notice_of, records_of
 from .settings import RelaySettings
@@ -64,7 +67,7 @@ def promise() -> Future[T]:
 @dataclass
 class Receipt:
     sessions: list[str] = field(default_factory=list)
-    """Sessions that have taken the message, or may have. A `Sender` learns none."""
+    """Sessions that have taken the message, or may have. A `Sender` may learn none."""
     error: SwitchboardError | None = None
     """Reason why a receiver may lack the message."""
 
@@ -121,6 +124,7 @@ class Outbox:
         self._losses = LossReporter(settings.on_error, REPORT_INTERVAL)
         self._notices = MissedNotices(self._send_notice, TOPICS_MAX, ALL_TOPICS, self._is_up)
         self._context = contextvars.Context()
+        self._keys = map(f"{uuid.uuid4().hex}-{{}}".format, itertools.count())
 
         self._lock = threading.RLock()
         self._queue = SendQueue[OutgoingBatch]()
@@ -208,9 +212,11 @@ class Outbox:
         with self._lock:
             return self._queue.take_batch(OPEN_MAX, OPEN_BYTES, self._may_send)
 
-    def _fields(self, batch: OutgoingBatch) -> Json:
+    def _submit(self, batch: OutgoingBatch, pushes: StreamPushes) -> StreamPush:
         settings = self.settings
-        return {"sessions_of": batch.topics, "fallback": settings.base, "event": settings.event, **batch.options}
+        fields = {"sessions_of": batch.topics, "fallback": settings.base, "event": settings.event, **batch.options}
+        fields["idempotency_key"] = next(self._keys)
+        return pushes.submit(fields, b"".join(batch.records), batch.began)
 
     def _settle(self, batch: OutgoingBatch, response: Json | SwitchboardError) -> None:
         self._responses += 1

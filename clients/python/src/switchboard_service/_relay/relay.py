@@ -2,7 +2,6 @@
 
 import asyncio
 import contextvars
-import itertools
 import time
 import uuid
 from collections import OrderedDict
@@ -101,7 +100,6 @@ class Relay(Outbox):
         self._received: OrderedDict[str, None] = OrderedDict()
         """IDs of the latest pushes, which their senders may repeat."""
 
-        self._keys = map(f"{uuid.uuid4().hex}-{{}}".format, itertools.count())
         self._in_flight: dict[StreamPush, float] = {}
         """Pushes without a response, each with its deadline, or with 0 once that has passed."""
         self._hold: asyncio.Task[None] | None = None
@@ -265,9 +263,7 @@ class Relay(Outbox):
     def _transmit(self) -> None:
         deadline = time.monotonic() + PUSH_DEADLINE
         for batch in self._take():
-            fields = self._fields(batch)
-            fields["idempotency_key"] = next(self._keys)
-            entry = self._link.pushes.submit(fields, b"".join(batch.records), batch.began)
+            entry = self._submit(batch, self._link.pushes)
             self._in_flight[entry] = deadline
             entry.response.add_done_callback(partial(self._responded, batch, entry))
 

@@ -1,4 +1,4 @@
-"""Outbox of a process without a session, which sends by HTTP."""
+"""Outbox of a process without a session, whose pushes share a `SenderLink`."""
 
 import time
 from typing import NamedTuple
@@ -6,19 +6,19 @@ from typing import NamedTuple
 from .._encoding import Json
 from .._errors import SwitchboardError
 from .._failover import DEADLINE
-from .._transport import AsyncTransport
-from .open_batch import Item, OpenBatch
+from .._stream_pushes import StreamPush, StreamPushes
 from .outbox import OPEN_BYTES, OPEN_MAX, Outbox, OutgoingBatch, Receipt
+from .sender_link import SenderLink
 from .settings import RelaySettings
 
 
-class _SharedBatch(NamedTuple):
-    batch: OpenBatch
+class _SharedLink(NamedTuple):
+    link: SenderLink
     senders: set["Sender"]
 
 
-_shared: dict[object, _SharedBatch] = {}
-"""Way of the open senders with the same loop and settings. They share connections and one order."""
+_shared: dict[object, _SharedLink] = {}
+"""Way of the open senders with the same loop and settings. They share a stream and one order."""
 
 
 class Sender(Outbox):
@@ -30,35 +30,37 @@ class Sender(Outbox):
 
         self._key = self.loop, settings.apis, settings.key, settings.app, settings.ca, self._deadline
         if self._key not in _shared:
-            transport = AsyncTransport(settings.cluster(self._deadline), settings.ca)
-            _shared[self._key] = _SharedBatch(OpenBatch(transport), set())
+            link = SenderLink(settings.cluster(self._deadline), settings.ca, self._deadline)
+            _shared[self._key] = _SharedLink(link, set())
 
-        self._batch, self._sharers = _shared[self._key]
+        self._link, self._sharers = _shared[self._key]
         self._sharers.add(self)
 
     async def close(self) -> None:
         """Sends the waiting messages, and reports those that the cluster does not take in time."""
         await self._flush()
         self._shut()
-        self._batch.abandon(self)
+        self._link.abandon(self)
         self._losses.report()
 
         is_last = self._sharers == {self}
         self._sharers.discard(self)
         if is_last:
             del _shared[self._key]
-            await self._batch.close()
+            await self._link.close()
 
     def _transmit(self) -> None:
         if self._queue.waiting:
-            self._batch.wake(self)
+            self._link.wake(self)
 
-    # For the open batch
+    # For the link
 
-    def next_item(self) -> Item | None:
+    def next_batch(self) -> OutgoingBatch | None:
         with self._lock:
-            batch = self._queue.take_next(OPEN_MAX, OPEN_BYTES)
-        return Item(self, batch, self._fields(batch)) if batch else None
+            return self._queue.take_next(OPEN_MAX, OPEN_BYTES)
+
+    def submit(self, batch: OutgoingBatch, pushes: StreamPushes) -> StreamPush:
+        return self._submit(batch, pushes)
 
     def note_response(self, error: SwitchboardError | None) -> None:
         self.error = error

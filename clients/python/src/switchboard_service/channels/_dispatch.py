@@ -1,8 +1,8 @@
 """Messages for exactly one of the processes that hold a topic.
 
 A message goes to all of them, and names the session that is to take it. The receipt shows whether
-that session got it, and lists the holders for the next message. Only a stream has such receipts, so
-the sender needs a session.
+that session got it, and lists the holders for the next message. Only a `Relay` always has such
+receipts, so the sender needs a session.
 """
 
 import asyncio
@@ -50,7 +50,7 @@ class Dispatcher:
         self._turns = itertools.count(random.SystemRandom().randrange(1 << 16))
 
     async def connect(self) -> None:
-        """Waits for a session stream as long as for a request by HTTP, and then raises."""
+        """Waits for a session stream as long as a `Sender` would, and then raises."""
         relay = self._open_relay()
         deadline = time.monotonic() + (relay.settings.deadline or DEADLINE)
         while not relay.is_attached:

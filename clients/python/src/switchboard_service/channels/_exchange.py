@@ -29,7 +29,7 @@ HAND_OVER = 15.0
 
 
 class Exchange:
-    """It has no session until the first use of a channel. Until then it sends by HTTP."""
+    """It has no session until the first use of a channel. Until then it only sends."""
 
     def __init__(self, settings: RelaySettings, limits: Limits) -> None:
         self.name = f"sb-{secrets.token_hex(10)}"
