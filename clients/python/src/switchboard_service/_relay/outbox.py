@@ -212,10 +212,12 @@ class Outbox:
         with self._lock:
             return self._queue.take_batch(OPEN_MAX, OPEN_BYTES, self._may_send)
 
-    def _submit(self, batch: OutgoingBatch, pushes: StreamPushes) -> StreamPush:
+    def _fields(self, batch: OutgoingBatch) -> Json:
         settings = self.settings
-        fields = {"sessions_of": batch.topics, "fallback": settings.base, "event": settings.event, **batch.options}
-        fields["idempotency_key"] = next(self._keys)
+        return {"sessions_of": batch.topics, "fallback": settings.base, "event": settings.event, **batch.options}
+
+    def _submit(self, batch: OutgoingBatch, pushes: StreamPushes) -> StreamPush:
+        fields = self._fields(batch) | {"idempotency_key": next(self._keys)}
         return pushes.submit(fields, b"".join(batch.records), batch.began)
 
     def _settle(self, batch: OutgoingBatch, response: Json | SwitchboardError) -> None:
