@@ -480,8 +480,13 @@ impl Handle {
     }
 
     /// Lets `queue` add messages for the connection of this session; they are written together.
-    pub(crate) fn queue(&self, epoch: Epoch, queue: impl FnOnce(&mut OutboxWriter<'_>)) {
-        let should_wake = self.change(|outbox| {
+    /// The caller wakes the socket.
+    pub(crate) fn queue(
+        &self,
+        epoch: Epoch,
+        queue: impl FnOnce(&mut OutboxWriter<'_>),
+    ) -> WriteDue {
+        self.change(|outbox| {
             let fenced =
                 outbox.belongs_to(epoch) && !outbox.is_ending() && !self.has_lease_of(epoch);
             queue(&mut OutboxWriter::new(
@@ -491,10 +496,20 @@ impl Handle {
                 &self.context,
                 &self.client.user,
             ));
-            !outbox.is_stalled()
-        });
 
-        if should_wake {
+            if outbox.is_stalled() {
+                WriteDue::Never
+            } else if outbox.is_nearly_empty(self.context.outbox_limits) {
+                WriteDue::Soon
+            } else {
+                WriteDue::Now
+            }
+        })
+    }
+
+    /// Wakes the socket for messages that were queued.
+    pub(crate) fn wake_for(&self, due: WriteDue) {
+        if due != WriteDue::Never {
             self.wake();
         }
     }
@@ -641,6 +656,17 @@ impl Handle {
             .lock()
             .expect("no code panics while holding this lock")
     }
+}
+
+/// Need of a socket for a wake, after messages have entered its outbox.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[must_use]
+pub(crate) enum WriteDue {
+    /// The socket waits for its client, and takes the messages afterwards.
+    Never,
+    /// The outbox has room for many more messages.
+    Soon,
+    Now,
 }
 
 /// Reason that watchers get for a connection that the server closed with this code.

@@ -302,6 +302,14 @@ impl Outbox {
         self.phase.is_stopped()
     }
 
+    /// Whether the queued messages take at most a sixteenth of these limits.
+    pub(super) fn is_nearly_empty(&self, limits: BufferLimits) -> bool {
+        !self.queued.exceeds(BufferLimits {
+            messages: limits.messages / 16,
+            bytes: limits.bytes / 16,
+        })
+    }
+
     /// Whether the client does not take the current burst.
     pub(super) fn is_stalled(&self) -> bool {
         self.phase.is_stalled()

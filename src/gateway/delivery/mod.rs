@@ -4,6 +4,7 @@
 
 pub(super) mod calls;
 pub(super) mod fanout;
+mod flusher;
 mod results;
 
 use std::collections::HashSet;
@@ -27,7 +28,7 @@ use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::peer::{Ack, TargetStatus};
 use tokio::time::Instant;
 
-use crate::connection::handle::{ConnectionContext, Handle};
+use crate::connection::handle::{ConnectionContext, Handle, WriteDue};
 use crate::connection::outbox::PushContent;
 use crate::connection::publication::Publication;
 use crate::delivery_results::{PendingResults, Progress};
@@ -37,6 +38,7 @@ use crate::replica::Replica;
 use crate::settings::PeerLimits;
 use crate::table::ConnectionTable;
 use fanout::{Audience, ListedTopics, PendingBroadcast, RateLimitedBroadcasts, YieldCounter};
+use flusher::{FilledSockets, Flusher};
 
 /// Delivery of messages to the sockets of this gateway.
 #[derive(Debug)]
@@ -47,6 +49,7 @@ pub(super) struct Deliveries {
     /// Latest revision at which the replica has stood still for a whole wait.
     stuck_at: AtomicU64,
     paced: RateLimitedBroadcasts,
+    flusher: Flusher,
     pub(super) carrier: Arc<Carrier>,
 }
 
@@ -104,6 +107,22 @@ pub(super) struct OutgoingMessage {
     pub(super) answers: Arc<PendingResults>,
 }
 
+/// Work that a batch leaves until its other messages have entered the outboxes.
+#[derive(Debug)]
+struct LaterSteps<'a> {
+    filled: FilledSockets<'a>,
+    early: Option<Box<EarlyMessages>>,
+}
+
+impl<'a> LaterSteps<'a> {
+    fn new(filled: FilledSockets<'a>) -> Self {
+        Self {
+            filled,
+            early: None,
+        }
+    }
+}
+
 /// Messages for connections whose grant this gateway has not seen yet.
 #[derive(Debug, Default)]
 struct EarlyMessages {
@@ -141,6 +160,7 @@ impl Deliveries {
             replica,
             stuck_at: AtomicU64::new(Revision::MAX),
             paced,
+            flusher: Flusher::start(),
             carrier,
         }
     }
@@ -158,7 +178,7 @@ impl Deliveries {
         let revision = self.replica.revision();
         let mut bytes = EnteredBytes::default();
         let mut yielder = YieldCounter::default();
-        let mut early = None;
+        let mut later_steps = LaterSteps::new(self.flusher.list(deliveries.len()));
         let mut listed = ListedTopics::default();
 
         // Each delivery adds one entry to `pending`, and a round may take several broadcasts.
@@ -192,7 +212,12 @@ impl Deliveries {
                     for (position, target) in (first..).zip(targets) {
                         yielder.next().await;
                         self.sockets.enter_named(
-                            &entry, *target, position, *resolved, revision, &mut early,
+                            &entry,
+                            *target,
+                            position,
+                            *resolved,
+                            revision,
+                            &mut later_steps,
                         );
                     }
                     pending.push(PendingDelivery::Named(first));
@@ -229,7 +254,8 @@ impl Deliveries {
         }
 
         // These come last, so that their wait keeps no other message out of its outbox.
-        if let Some(early) = early {
+        drop(later_steps.filled);
+        if let Some(early) = later_steps.early {
             Box::pin(self.enter_early(*early)).await;
         }
 
@@ -276,12 +302,19 @@ impl Deliveries {
         }
 
         let mut bytes = EnteredBytes::default();
+        let mut at_once = LaterSteps::new(self.flusher.list(0));
         for early in messages {
             bytes.yield_if_due().await;
             bytes.add_message(early.entry.tail.bytes());
             // With equal revisions, no message counts as early a second time.
-            self.sockets
-                .enter_named(&early.entry, early.target, early.position, 0, 0, &mut None);
+            self.sockets.enter_named(
+                &early.entry,
+                early.target,
+                early.position,
+                0,
+                0,
+                &mut at_once,
+            );
         }
     }
 
@@ -397,7 +430,7 @@ impl Sockets {
         position: usize,
         resolved: Revision,
         revision: Revision,
-        early: &mut Option<Box<EarlyMessages>>,
+        LaterSteps { filled, early }: &mut LaterSteps<'_>,
     ) {
         let handle = self.table.get(target.serial);
         let is_granted = || {
@@ -421,7 +454,8 @@ impl Sockets {
             });
             early.resolved = early.resolved.max(resolved);
         } else if let Some(handle) = handle {
-            self.enter(&handle, target, position, std::slice::from_ref(entry));
+            let (_, due) = self.fill(&handle, target, position, std::slice::from_ref(entry));
+            filled.wake(handle, due);
         } else {
             entry.answers.settle(position, TargetStatus::Gone);
         }
@@ -437,8 +471,21 @@ impl Sockets {
         position: usize,
         entries: &[OutgoingMessage],
     ) -> usize {
+        let (taken, due) = self.fill(handle, target, position, entries);
+        handle.wake_for(due);
+        taken
+    }
+
+    /// Like [`Self::enter`], but leaves the wake of the socket to the caller.
+    fn fill(
+        &self,
+        handle: &Handle,
+        target: ConnectionId,
+        position: usize,
+        entries: &[OutgoingMessage],
+    ) -> (usize, WriteDue) {
         let mut taken = 0;
-        handle.queue(target.epoch, |queue| {
+        let due = handle.queue(target.epoch, |queue| {
             queue.reserve(entries.len());
             for entry in entries {
                 let OutgoingMessage {
@@ -489,7 +536,7 @@ impl Sockets {
             }
         });
 
-        taken
+        (taken, due)
     }
 
     /// Keeps a message for detached clients, or records that they miss it.
