@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -14,6 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use switchboard_directory::Role;
 use switchboard_push::carrier::CarriedStream;
+use switchboard_push::view::View;
 use switchboard_push::{FinishedPush, PushRequest, RunResults, Sequence, Target};
 use switchboard_runtime::clock::boottime_ms;
 use switchboard_runtime::lock::Lock;
@@ -60,12 +60,29 @@ impl Responses for CarriedStream {
 /// Pushes, each with its key among the open requests.
 type OpenPushes = Vec<(usize, PushRequest)>;
 
-/// Kind of the independent pushes that share a sequence. A stored push would delay the others, and
-/// a broadcast would rule out their second attempts.
+/// Kind of the independent pushes that share a sequence. A stored push or a longer wait would delay
+/// the others, and a broadcast would rule out their second attempts.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Lane {
     is_stored: bool,
     is_broadcast: bool,
+    awaits_write: bool,
+    timeout_ms: u32,
+}
+
+impl Lane {
+    /// `None` for a push that goes alone. Neighbours with the same target have their results
+    /// together, and share one trace.
+    fn of(request: &PushRequest, view: &dyn View) -> Option<Self> {
+        let message = &request.message;
+        let may_share = message.ack != Ack::Client && request.trace.is_none();
+        may_share.then(|| Self {
+            is_stored: request.needs_store(view),
+            is_broadcast: request.target.is_broadcast(),
+            awaits_write: message.ack == Ack::Written,
+            timeout_ms: message.timeout_ms,
+        })
+    }
 }
 
 /// Open pushes of one stream.
@@ -157,7 +174,6 @@ impl<'a> Pushes<'a> {
         body.check_size(&api.limits)?;
         let mut request =
             caller.with_sender(body.request(&source, address, &caller.tenant, &api.limits)?);
-        request.trace = head.trace().map(Arc::new);
 
         // The push may have waited in the process, or on its way here.
         if let Some(cutoff_ms) = &mut request.cutoff_ms
@@ -297,26 +313,22 @@ impl<'a> Pushes<'a> {
         let prepared = fresh.prepare(view, &mut requests).await;
 
         let mut lanes: BTreeMap<Lane, OpenPushes> = BTreeMap::new();
-        let mut slow = Vec::new();
+        let mut alone = Vec::new();
         for (key, request) in keys.into_iter().zip(requests) {
             // Only the check of a connection or a session may have to ask another process.
             let check = check_target(self.api, self.caller, &request.target).now_or_never();
-            match (check, &prepared) {
-                (Some(Err(refused)), _) => self.respond(key, &request, Err(refused)),
-                (_, Err(stale)) => self.respond(key, &request, Err(stale.clone())),
-                (None, Ok(())) => slow.push(Box::pin(self.check_and_send(key, request))),
-                (Some(Ok(())), Ok(())) => {
-                    let lane = Lane {
-                        is_stored: request.needs_store(view),
-                        is_broadcast: request.target.is_broadcast(),
-                    };
+            match (check, &prepared, Lane::of(&request, view)) {
+                (Some(Err(refused)), ..) => self.respond(key, &request, Err(refused)),
+                (_, Err(stale), _) => self.respond(key, &request, Err(stale.clone())),
+                (Some(Ok(())), Ok(()), Some(lane)) => {
                     lanes.entry(lane).or_default().push((key, request));
                 }
+                (_, Ok(()), _) => alone.push(Box::pin(self.check_and_send(key, request))),
             }
         }
 
         let together = lanes.into_values().map(|lane| self.send_together(lane));
-        tokio::join!(join_all(together), join_all(slow));
+        tokio::join!(join_all(together), join_all(alone));
     }
 
     async fn check_and_send(&self, key: usize, request: PushRequest) {

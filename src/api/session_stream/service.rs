@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
@@ -305,7 +306,9 @@ impl ServiceStream<'_> {
             let (_, together) = group(&mut gathered.pushes, head, parameter::OF_PUSH, |query| {
                 Freshness::of_push(query, &self.api.limits)
             })?;
-            together.push(self.pushes.accept(id, head, message)?);
+            let (key, mut request) = self.pushes.accept(id, head, message)?;
+            request.trace = head.trace().map(Arc::new);
+            together.push((key, request));
         } else if head.query.is_some() {
             return Err(Error::bad_request(
                 "query: only an independent push has one",

@@ -15,6 +15,7 @@ mod refusals;
 mod shared_frames;
 mod topics;
 mod verbs;
+mod without_session;
 
 use serde_json::Value;
 use tokio::task::JoinSet;

@@ -39,8 +39,29 @@ impl Stream {
         key: Option<&str>,
         description: Option<&str>,
     ) -> Result<Self, (u16, String)> {
+        Self::try_open_with(api, "", key, description).await
+    }
+
+    /// Opens a stream without a session. `more` continues the query.
+    pub async fn without_session(
+        api: &str,
+        key: Option<&str>,
+        more: &str,
+    ) -> Result<Self, (u16, String)> {
+        let query = format!("?session=false{more}");
+        let mut stream = Self::try_open_with(api, &query, key, None).await?;
+        stream.arrays = Some(Vec::new());
+        Ok(stream)
+    }
+
+    async fn try_open_with(
+        api: &str,
+        query: &str,
+        key: Option<&str>,
+        description: Option<&str>,
+    ) -> Result<Self, (u16, String)> {
         let address = api.trim_start_matches("http://");
-        let mut request = format!("ws://{address}/v1/sessions:stream")
+        let mut request = format!("ws://{address}/v1/sessions:stream{query}")
             .into_client_request()
             .unwrap();
         if let Some(key) = key {
@@ -174,11 +195,17 @@ impl Stream {
 
     /// Sends pushes in one message, and returns their ids.
     pub async fn push_together(&mut self, bodies: impl IntoIterator<Item = Value>) -> Vec<u64> {
+        let push = |body| json!({ "type": "push", "body": body });
+        self.send_together(bodies.into_iter().map(push).collect())
+            .await
+    }
+
+    /// Gives frames their ids, and sends them in one message. Returns the ids.
+    pub async fn send_together(&mut self, mut frames: Vec<Value>) -> Vec<u64> {
         let first = self.last_id + 1;
-        let mut frames = Vec::new();
-        for body in bodies {
+        for frame in &mut frames {
             self.last_id += 1;
-            frames.push(json!({ "type": "push", "id": self.last_id, "body": body }));
+            frame["id"] = json!(self.last_id);
         }
 
         self.send(Message::text(json!(frames).to_string())).await;
