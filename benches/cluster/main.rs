@@ -58,13 +58,14 @@ use std::process::ExitCode;
 
 use futures_util::future::LocalBoxFuture;
 use peers::bare::Answer;
+use peers::libraries::rust_callers;
 use peers::own_servers::axum_server;
 use switchboard_bench_kit as processes;
 use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 40] = [
+const PARTS: [(&str, Part); 41] = [
     ("scale", |table| Box::pin(scale::run(table))),
     ("restart", |table| Box::pin(restart::run(table))),
     ("disk", |table| Box::pin(disk::run(table))),
@@ -88,6 +89,7 @@ const PARTS: [(&str, Part); 40] = [
     ("adapters", |table| Box::pin(peers::adapters::run(table))),
     ("registrations", |table| Box::pin(registrations::run(table))),
     ("lookups", |table| Box::pin(lookups::run(table))),
+    ("libraries", |table| Box::pin(peers::libraries::run(table))),
     ("push", |table| Box::pin(push::run(table))),
     ("arrivals", |table| Box::pin(gateways::arrivals(table))),
     ("fanout", |table| Box::pin(gateways::fanout(table))),
@@ -124,6 +126,10 @@ async fn main() -> ExitCode {
         .skip(1)
         .filter(|arg| !arg.starts_with("--"))
         .collect();
+    if args == [rust_callers::ROLE] {
+        rust_callers::take_turns().await;
+        return ExitCode::SUCCESS;
+    }
     if let [word, address] = args.as_slice() {
         match word.as_str() {
             floors::ECHO => floors::echo(address).await,

@@ -131,15 +131,15 @@ pub(crate) enum Form {
     Single,
     /// [`BATCH`] pushes with one answer.
     Batch,
-    /// [`BATCH`] independent pushes with a line for each result, as the libraries send them.
-    Gathered,
+    /// [`BATCH`] independent pushes with a line for each result.
+    Independent,
 }
 
 impl Form {
     fn pushes(self) -> usize {
         match self {
             Self::Single => 1,
-            Self::Batch | Self::Gathered => BATCH,
+            Self::Batch | Self::Independent => BATCH,
         }
     }
 }
@@ -455,7 +455,7 @@ async fn round(
 async fn push(stream: &mut TcpStream, api: &str, clock: &PushTimes, first: u64, form: Form) {
     let batch = form.pushes();
     let (list, headers) = match form {
-        Form::Gathered => ("independent", "accept: application/x-ndjson\r\n"),
+        Form::Independent => ("independent", "accept: application/x-ndjson\r\n"),
         Form::Single | Form::Batch => ("items", ""),
     };
 
@@ -509,7 +509,7 @@ pub(crate) async fn post(stream: &mut TcpStream, api: &str, path: &str, body: &s
 }
 
 /// Like [`post`], with further lines of headers.
-async fn post_with(
+pub(crate) async fn post_with(
     stream: &mut TcpStream,
     api: &str,
     path: &str,

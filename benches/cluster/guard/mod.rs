@@ -103,7 +103,10 @@ async fn lookups_and_pushes(table: &mut Table, builds: &Builds) {
     for (what, form) in [
         ("a push, 1 in a request", Form::Single),
         ("a push, 100 in a request", Form::Batch),
-        ("a push, 100 gathered by a library", Form::Gathered),
+        (
+            "a push, 100 independent ones in a request",
+            Form::Independent,
+        ),
     ] {
         let push = async |n: usize| {
             let api = &builds.0[n].gateways[0].api;

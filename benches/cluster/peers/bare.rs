@@ -30,7 +30,7 @@ pub(crate) const BARE: &str = "bare-push";
 /// The same for a server that answers after its writes.
 pub(crate) const BARE_WRITTEN: &str = "bare-push-written";
 
-/// Shortest result of a push that the Node library takes.
+/// Result of every push.
 const RESULT: &str = r#"{"outcome":"delivered","results":[]}"#;
 
 /// Read buffer of a client, in bytes, unless its parameter `buffer` names another size.
@@ -80,7 +80,7 @@ type Forwarded = (String, oneshot::Sender<()>);
 
 #[derive(Deserialize)]
 struct Batch<'a> {
-    #[serde(borrow, alias = "independent")]
+    #[serde(borrow)]
     items: Vec<Item<'a>>,
 }
 

@@ -127,7 +127,7 @@ fn receivers(request: usize, batch: usize) -> impl Iterator<Item = usize> {
 }
 
 /// Paths and bodies of requests that together reach each client once. NATS has no paths.
-fn requests(protocol: Protocol, batch: usize) -> Vec<(String, String)> {
+pub(super) fn requests(protocol: Protocol, batch: usize) -> Vec<(String, String)> {
     let data = payload();
     let request = |request| match (protocol, receivers(request, batch)) {
         (Protocol::Nats, users) => {
@@ -209,10 +209,7 @@ impl Callers {
     pub(super) async fn run(&mut self, time: Duration, clients: &Clients) -> u64 {
         match self {
             Self::Wrk { url, script, batch } => wrk(url, script, time).await * *batch as u64,
-            Self::Nats { address } => join_all((0..CALLERS).map(|n| publish(address, n, time)))
-                .await
-                .into_iter()
-                .sum(),
+            Self::Nats { address } => publish(address, CALLERS, BATCH, time).await,
             Self::Single {
                 address,
                 protocol,
@@ -421,19 +418,23 @@ async fn wrk(url: &str, script: &Path, time: Duration) -> u64 {
     requests.unwrap_or_else(|| panic!("{report}{}", String::from_utf8_lossy(&output.stderr)))
 }
 
-async fn publish(address: &str, number: usize, time: Duration) -> u64 {
-    let (began, batches) = (Instant::now(), requests(Protocol::Nats, BATCH));
-    let (mut caller, mut answered) = (Caller::connect(address, Protocol::Nats).await, 0);
-    for batch in batches
-        .iter()
-        .cycle()
-        .skip(number)
-        .take_while(|_| began.elapsed() < time)
-    {
-        caller.ask(batch).await;
-        answered += BATCH as u64;
-    }
-    answered
+/// Publishes batches to NATS, with a connection for each caller. Returns the number of messages.
+pub(super) async fn publish(address: &str, callers: usize, batch: usize, time: Duration) -> u64 {
+    let began = Instant::now();
+    let batches = requests(Protocol::Nats, batch);
+    let send = async |number: usize| {
+        let mut caller = Caller::connect(address, Protocol::Nats).await;
+        let mut answered = 0;
+        for request in batches.iter().cycle().skip(number) {
+            caller.ask(request).await;
+            answered += batch as u64;
+            if began.elapsed() >= time {
+                break;
+            }
+        }
+        answered
+    };
+    join_all((0..callers).map(send)).await.into_iter().sum()
 }
 
 async fn keep_pace(address: &str, protocol: Protocol, time: Duration, clients: &Clients) -> u64 {

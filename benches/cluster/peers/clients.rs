@@ -156,7 +156,12 @@ struct Counts {
     latencies: Mutex<Times>,
 }
 
-/// Clients with the names `u0` and following. Dropping them closes their sockets.
+/// Usual names of the clients: `u0` and following.
+pub(super) fn numbered_users() -> Vec<String> {
+    (0..CLIENTS).map(|n| format!("u{n}")).collect()
+}
+
+/// Connected clients. Dropping them closes their sockets.
 pub(super) struct Clients {
     counts: Arc<Counts>,
     _tasks: JoinSet<()>,
@@ -164,19 +169,29 @@ pub(super) struct Clients {
 
 impl Clients {
     pub(super) async fn connect(address: &str, dialect: Dialect) -> Self {
-        Self::gather(&[address.to_owned()], dialect, 1).await
+        Self::gather(&[address.to_owned()], dialect, &numbered_users(), 1).await
     }
 
     /// Connects the client `uN` to the server `N % addresses.len()`.
     pub(super) async fn spread(addresses: &[String], dialect: Dialect) -> Self {
-        Self::gather(addresses, dialect, AT_ONCE).await
+        Self::gather(addresses, dialect, &numbered_users(), AT_ONCE).await
     }
 
-    async fn gather(addresses: &[String], dialect: Dialect, at_once: usize) -> Self {
+    /// Connects a client of each of these users to a gateway. A user may occur several times.
+    pub(super) async fn of_users(address: &str, users: &[String]) -> Self {
+        Self::gather(&[address.to_owned()], Dialect::Switchboard, users, AT_ONCE).await
+    }
+
+    async fn gather(
+        addresses: &[String],
+        dialect: Dialect,
+        users: &[String],
+        at_once: usize,
+    ) -> Self {
         let (counts, mut tasks) = (Arc::<Counts>::default(), JoinSet::new());
         let arrive = async |n: usize| {
             let mut client =
-                Client::upgrade(&addresses[n % addresses.len()], dialect, format!("u{n}")).await;
+                Client::upgrade(&addresses[n % addresses.len()], dialect, users[n].clone()).await;
             let confirmed = async {
                 while dialect != Dialect::Plain && !client.read(&counts).await.expect("it is open")
                 {
@@ -187,7 +202,7 @@ impl Clients {
                 .expect("the server confirms its client");
             client
         };
-        let mut arrivals = stream::iter(0..CLIENTS)
+        let mut arrivals = stream::iter(0..users.len())
             .map(arrive)
             .buffer_unordered(at_once);
         while let Some(mut client) = arrivals.next().await {

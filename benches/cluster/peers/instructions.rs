@@ -126,11 +126,14 @@ impl Profiled {
     }
 }
 
-/// Instructions of both servers for each push, for each of the [`CASES`]. Without Node, the last
-/// case is missing.
-async fn count(servers: &[Profiled; 2], clients: &Clients) -> Vec<Profile> {
+/// Instructions of both servers for each push, for each of the [`CASES`]. Without a library, the
+/// last case is missing.
+async fn count(
+    servers: &[Profiled; 2],
+    clients: &Clients,
+    mut library: Option<NodeLibrary>,
+) -> Vec<Profile> {
     let ([entrance, exit], pushes, mut profiles) = (servers, ROUNDS * CLIENTS, Vec::new());
-    let mut library = NodeLibrary::start(&entrance.api);
     for (number, case) in (1..).zip(&CASES) {
         let api = if case.is_across {
             &entrance.api
@@ -201,11 +204,9 @@ async fn of_floor(cluster: &Cluster) -> Vec<Profile> {
     };
     let (exit, _exit) = start("bare-exit", &b, &b).await;
     let (entrance, _entrance) = start("bare-entrance", &a, &format!("{a}{EXIT}{b}")).await;
-    count(
-        &[entrance, exit],
-        &Clients::connect(&b, Dialect::Plain).await,
-    )
-    .await
+    let clients = Clients::connect(&b, Dialect::Plain).await;
+    // The floor does not serve the stream of the libraries.
+    count(&[entrance, exit], &clients, None).await
 }
 
 async fn of_gateways(cluster: &Cluster) -> Vec<Profile> {
@@ -224,11 +225,9 @@ async fn of_gateways(cluster: &Cluster) -> Vec<Profile> {
         start("gateway-entrance", 1).await,
         start("gateway-exit", 2).await,
     );
-    count(
-        &[entrance, exit],
-        &Clients::connect(&gateway.clients, Dialect::Switchboard).await,
-    )
-    .await
+    let clients = Clients::connect(&gateway.clients, Dialect::Switchboard).await;
+    let library = NodeLibrary::start(&entrance.api);
+    count(&[entrance, exit], &clients, library).await
 }
 
 pub(crate) async fn run(table: &mut Table) {
@@ -239,20 +238,17 @@ pub(crate) async fn run(table: &mut Table) {
     let cluster = Cluster::start().await;
     let (floors, own) = (of_floor(&cluster).await, of_gateways(&cluster).await);
     for (index, (part, _)) in PARTS.iter().enumerate() {
-        let cell = |(own, floor): (&Profile, &Profile)| {
-            format!("{:.1} ({:.1})", own.0[index] / 1e3, floor.0[index] / 1e3)
+        let thousands = |profile: &Profile| format!("{:.1}", profile.0[index] / 1e3);
+        let cell = |(case, own): (usize, &Profile)| match floors.get(case) {
+            Some(floor) => format!("{} ({})", thousands(own), thousands(floor)),
+            None => thousands(own),
         };
-        println!(
-            "  | {part} | {} |",
-            own.iter()
-                .zip(&floors)
-                .map(cell)
-                .collect::<Vec<_>>()
-                .join(" | ")
-        );
+        let cells = Vec::from_iter(own.iter().enumerate().map(cell));
+        println!("  | {part} | {} |", cells.join(" | "));
     }
-    for ((case, own), floor) in CASES.iter().zip(own).zip(floors) {
-        let beside = Some(("bare, answer after the write", floor.total()));
+    for (position, (case, own)) in CASES.iter().zip(own).enumerate() {
+        let floor = floors.get(position);
+        let beside = floor.map(|floor| ("bare, answer after the write", floor.total()));
         table.line(
             &format!("push, {}", case.what),
             "instructions",

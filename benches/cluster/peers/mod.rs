@@ -11,6 +11,7 @@ pub(crate) mod fanout;
 mod fixed_cost;
 mod fleet;
 pub(crate) mod instructions;
+pub(crate) mod libraries;
 mod meter;
 pub(crate) mod own_servers;
 mod profile;
@@ -317,14 +318,15 @@ async fn across(plan: Plan, report: &mut Report<'_>) {
         None
     };
     let own = Rc::new(System::switchboard("Switchboard", &cluster, 2).await);
-    let floor = Rc::new(servers::bare_pair(&cluster, Answer::AfterWrite).await);
     let mut systems = vec![
         Some(Rc::clone(&own)),
         servers::nchan_with_redis(&cluster).await.map(Rc::new),
         Some(Rc::new(
             servers::bare_pair(&cluster, Answer::BeforeWrite).await,
         )),
-        Some(Rc::clone(&floor)),
+        Some(Rc::new(
+            servers::bare_pair(&cluster, Answer::AfterWrite).await,
+        )),
     ];
     if let Some(secured) = &secured {
         systems.push(
@@ -341,11 +343,9 @@ async fn across(plan: Plan, report: &mut Report<'_>) {
         Callers::saturating(cluster.dir(), system, 1)
     });
     let single_count = all.len();
-    all.extend([own, floor].into_iter().filter_map(|system| {
-        Some(Contender {
-            callers: Callers::NodeLibrary(Box::new(NodeLibrary::start(&system.entrance)?)),
-            system,
-        })
+    all.extend(NodeLibrary::start(&own.entrance).map(|library| Contender {
+        callers: Callers::NodeLibrary(Box::new(library)),
+        system: own,
     }));
     let costs = in_turns(plan, "across", all).await;
     let (singles, library) = costs.split_at(single_count);
@@ -356,12 +356,12 @@ async fn across(plan: Plan, report: &mut Report<'_>) {
         Target::RatioAtMost(1.0),
     );
     without_wrk(plan, "across", &systems[..2], report.table).await;
-    if let [own, floor] = *library {
+    if let [own] = *library {
         let rival = singles
             .iter()
             .copied()
             .find(|cost| cost.name == servers::NCHAN_WITH_REDIS);
-        let costs: Vec<_> = [own].into_iter().chain(rival).chain([floor]).collect();
+        let costs: Vec<_> = [own].into_iter().chain(rival).collect();
         report.cpu(
             "across, Node library",
             &costs,

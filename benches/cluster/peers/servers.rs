@@ -13,7 +13,7 @@ use super::bare::{Answer, EXIT};
 use super::callers::Protocol;
 use super::clients::{Clients, Dialect};
 use crate::crowd::PATIENCE;
-use crate::floors::{Program, connect, connect_within};
+use crate::floors::{Program, connect_within};
 use crate::processes::Cluster;
 
 /// Module of Debian's package `libnginx-mod-nchan`.
@@ -233,29 +233,43 @@ pub(super) async fn socket_io(cluster: &Cluster, adapter: RedisAdapter) -> Optio
 }
 
 pub(super) async fn nats(cluster: &Cluster) -> Option<System> {
-    let (program, [a, b]) = (
-        installed_as(&["nats-server"])?,
-        [98, 99].map(|n| cluster.host(n)),
-    );
-    let start = |host: &str| {
-        let file = cluster.dir().join(format!("{host}.nats"));
-        let text = format!(
-            "listen: \"{host}:4222\"\nwebsocket {{ listen: \"{host}:8000\", no_tls: true }}\n\
-             cluster {{ name: bench, listen: \"{host}:6222\", routes: [\"nats://{a}:6222\"] }}\n"
+    nats_at(NATS, cluster, &[98, 99]).await
+}
+
+pub(super) async fn one_nats(cluster: &Cluster) -> Option<System> {
+    nats_at("one NATS server", cluster, &[98]).await
+}
+
+/// Starts NATS with its callers at the first of these hosts, and its clients at the last.
+async fn nats_at(name: &'static str, cluster: &Cluster, hosts: &[usize]) -> Option<System> {
+    let program = installed_as(&["nats-server"])?;
+    let hosts = Vec::from_iter(hosts.iter().map(|n| cluster.host(*n)));
+    let first = hosts.first()?;
+    let last = hosts.last()?;
+
+    let mut programs = Vec::new();
+    for host in &hosts {
+        let mut text = format!(
+            "listen: \"{host}:4222\"\nwebsocket {{ listen: \"{host}:8000\", no_tls: true }}\n"
         );
+        if hosts.len() > 1 {
+            text += &format!(
+                "cluster {{ name: bench, listen: \"{host}:6222\", routes: [\"nats://{first}:6222\"] }}\n"
+            );
+        }
+        let file = cluster.dir().join(format!("{host}.nats"));
         std::fs::write(&file, text).expect("a file can be written");
-        Program::run(Command::new(&program).arg("-c").arg(file))
-    };
-    let first = start(&a);
-    drop(connect(&format!("{a}:4222")).await);
-    let programs = vec![first, start(&b)];
+        programs.push(Program::run(Command::new(&program).arg("-c").arg(file)));
+        drop(connect_within(&format!("{host}:4222"), PATIENCE).await);
+    }
     sleep(JOINING).await;
+
     Some(System {
-        name: NATS,
+        name,
         pids: programs.iter().flat_map(Program::ids).collect(),
-        clients: Clients::connect(&format!("{b}:8000"), Dialect::Nats).await,
-        entrance: format!("{a}:4222"),
-        exit_pid: programs[1].id(),
+        clients: Clients::connect(&format!("{last}:8000"), Dialect::Nats).await,
+        entrance: format!("{first}:4222"),
+        exit_pid: programs.last()?.id(),
         protocol: Protocol::Nats,
         _processes: Box::new(programs),
     })

@@ -193,12 +193,21 @@ impl Cluster {
 
     /// Starts three processes with a node and a gateway each, as [`Self::nodes`].
     pub async fn start_serving() -> Self {
-        let mut cluster = Self::empty(program(), arguments::PEER_PORT, |_| Vec::new());
+        Self::start_serving_with(&["--insecure"], |_| Vec::new()).await
+    }
+
+    /// Like [`Self::start_serving`], with these flags in place of `--insecure`, and with
+    /// environment variables as in [`Self::start_with`].
+    pub async fn start_serving_with(
+        flags: &[&str],
+        environment: impl FnOnce(&Path) -> Vec<(String, String)>,
+    ) -> Self {
+        let mut cluster = Self::empty(program(), arguments::PEER_PORT, environment);
         for id in 1..=3 {
             let arguments =
                 arguments::host(&cluster.ip(id), &cluster.data_dir(id), &cluster.peers());
             let launch = cluster.member_launch(&format!("host-{id}"), &program(), arguments);
-            let host = Process::start(launch.with_flags(&["--insecure"])).await;
+            let host = Process::start(launch.with_flags(flags)).await;
             cluster.nodes.push(host);
         }
 
