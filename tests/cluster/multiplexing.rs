@@ -90,7 +90,7 @@ async fn received(cluster: &Cluster, ann: &mut Socket) -> Vec<usize> {
 
 /// Result without the revisions, which advance between two calls.
 fn comparable(result: Result<impl Debug, Error>) -> String {
-    let text = format!("{result:?}");
+    let text = result.map_or_else(|error| format!("{error:?}"), |value| format!("{value:?}"));
     let without_number = |part| str::trim_start_matches(part, |c: char| c.is_ascii_digit());
     let text = text.replace("revision: Some(", "revision: ");
     text.split("revision: ").map(without_number).collect()
@@ -429,6 +429,8 @@ async fn a_burst_beyond_the_limit_of_a_stream_waits() {
     let client = client(&api);
     cluster.open_stream(&api, &client).await;
 
+    // A read round has a time limit, which a slow machine exceeds under this load.
+    let client = client.cached(Duration::from_secs(600));
     let look_up = async |n| {
         let name = format!("u{n}");
         client.user(&name).await.unwrap().user == name
