@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use serde_json::Value;
-use switchboard_client::Client;
 use switchboard_client::apis::{
-    AnswerStream, ApiRequest, NoAnswer, RawClient, Response, WATCH_SILENCE_MAX, query,
+    AnswerStream, ApiRequest, NoAnswer, RawClient, Reply, Response, WATCH_SILENCE_MAX, query,
 };
-use switchboard_client::gathering::{Item, Reply, Target};
+use switchboard_client::{Client, To};
 use switchboard_directory::limits::DEFAULT_APP;
 use switchboard_wire::http::{ErrorBody, ErrorCode, Info, PushAnswer, PushOutcome};
 use switchboard_wire::peer::TargetStatus;
@@ -252,7 +251,7 @@ impl Api {
             extra_wait: Duration::ZERO,
             is_repeatable: true,
         };
-        let Reply { api: turn, answer } = self.client.push(&request, item(&push)).await;
+        let Reply { api: turn, answer } = self.client.push(&request, frame_receiver(&push)).await;
 
         let attempt = match answer {
             Ok(answer) if push.path.starts_with("/goim/") => goim_attempt(&answer),
@@ -342,19 +341,15 @@ impl Api {
     }
 }
 
-/// Push as an item of a batch; `None` if it needs its own request.
-fn item(push: &Push) -> Option<Item<'_>> {
-    let target = match &push.receiver {
-        Receiver::User(user) => Target::User(user),
-        Receiver::Topic(topic) => Target::Topic(topic),
-        Receiver::Everybody => return None,
-    };
-    Some(Item {
-        target,
-        body: &push.body,
-        idempotency_key: Some(&push.idempotency_key),
-        waits: push.gathering?,
-    })
+/// Receiver for the frame of a push; `None` if the push needs its route.
+fn frame_receiver(push: &Push) -> Option<To<'_>> {
+    match &push.receiver {
+        // A frame can't express the routes of goim.
+        _ if push.ack.is_none() => None,
+        Receiver::User(user) => Some(To::User(user)),
+        Receiver::Topic(topic) => Some(To::Topic(topic)),
+        Receiver::Everybody => None,
+    }
 }
 
 fn cluster_state(answer: &Response) -> Result<ClusterState, ApiError> {

@@ -410,11 +410,9 @@ impl<R> Drop for Deliveries<R> {
 
 impl Lanes {
     /// Pushes until there is an outcome, or no connection was reached for the time `patience`.
-    async fn deliver(&self, mut push: Push, patience: Duration) -> Result<Outcome, Undeliverable> {
+    async fn deliver(&self, push: Push, patience: Duration) -> Result<Outcome, Undeliverable> {
         let mut attempt = self.first_attempt(push.clone()).await;
 
-        // The push that has failed a batch must not fail the next one.
-        push.gathering = None;
         let mut backoff = BACKOFF;
         let mut unreached = None;
         let mut permit = None;

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use switchboard_client::apis::encoded;
-use switchboard_client::gathering::Waits;
 use switchboard_wire::http::PushBody;
 use switchboard_wire::http::hex;
 use switchboard_wire::peer::Ack;
@@ -80,28 +79,28 @@ pub struct Push {
     pub body: Bytes,
     /// Key with which a repetition is written once.
     pub idempotency_key: String,
-    /// Fields that select the batch of this attempt; `None` if it needs its own request.
-    pub gathering: Option<Waits>,
+    /// Field `ack` of the body; `None` for a route of goim, which has none.
+    pub ack: Option<Ack>,
 }
 
 impl Push {
     /// Lets this push wait for no write. One that waits for acknowledgements stays as it is.
     pub(crate) fn skip_writes(&mut self) {
-        if self.gathering.is_none_or(|waits| waits.ack == Ack::Written) {
+        if self.ack.is_none_or(|ack| ack == Ack::Written) {
             self.skip_clients();
         }
     }
 
     /// Lets this push wait for no client.
     pub(crate) fn skip_clients(&mut self) {
-        let Some(waits) = &mut self.gathering else {
+        let Some(ack) = &mut self.ack else {
             self.path = formats::goim_without_wait(&self.path);
             return;
         };
 
         let mut body: PushBody = serde_json::from_slice(&self.body).expect("the rules made it");
         body.ack = Ack::None;
-        waits.ack = Ack::None;
+        *ack = Ack::None;
         self.body = serde_json::to_vec(&body)
             .expect("a push has a JSON form")
             .into();
@@ -161,11 +160,7 @@ impl Rules {
         let key = format!("bridge-{}", hex(&Sha256::digest(&message.identity)[..16]));
         let body = Bytes::from(body);
         let has_many = destinations.len() > 1;
-        // A batch can't express the routes of goim.
-        let gathering = (self.format != Format::Goim).then_some(Waits {
-            ack: self.ack,
-            store: self.store,
-        });
+        let ack = (self.format != Format::Goim).then_some(self.ack);
 
         let push = |(n, Destination { receiver, path })| {
             let idempotency_key = if has_many {
@@ -178,7 +173,7 @@ impl Rules {
                 path,
                 body: body.clone(),
                 idempotency_key,
-                gathering,
+                ack,
             }
         };
         Ok(destinations.into_iter().enumerate().map(push).collect())

@@ -29,8 +29,6 @@
 pub mod apis;
 #[cfg(feature = "registry")]
 mod clock;
-#[doc(hidden)]
-pub mod gathering;
 mod http_api;
 mod plain_http;
 mod random;

@@ -22,11 +22,6 @@ const LOOKUP: &str = "/v1/users/{user}";
 const PUSH: &str = "/v1/users/{user}/push";
 
 impl Cluster {
-    /// Number of batches that an API has answered with this status.
-    pub async fn batches(&self, api: &str, status: u16) -> u64 {
-        self.requests(api, "/v1/push:batch", status).await
-    }
-
     /// Number of HTTP requests to a route that an API has answered with this status.
     pub async fn requests(&self, api: &str, route: &str, status: u16) -> u64 {
         self.metric(

@@ -6,11 +6,7 @@ use crate::report;
 use crate::source::{Source, read, sources};
 
 /// Parts of the SDK that it shares only with the program and with tests.
-const HIDDEN: [&str; 3] = [
-    "src/client/apis",
-    "src/client/gathering/",
-    "src/client/registry/state/",
-];
+const HIDDEN: [&str; 2] = ["src/client/apis", "src/client/registry/state/"];
 
 /// Homes of the wire types that the SDK can name.
 const WIRE: [&str; 4] = [

@@ -15,8 +15,6 @@ struct Api {
     planned: Lock<HashMap<String, Vec<Attempt>>>,
     /// Numbers of the pushed messages, by user.
     pushed: Lock<HashMap<String, Vec<u64>>>,
-    /// Whether each attempt was allowed in a batch.
-    may_gather: Lock<Vec<bool>>,
     dead_letters: Lock<Vec<String>>,
     /// Error for every dead letter.
     dead_letter_error: Lock<Option<String>>,
@@ -36,7 +34,6 @@ impl Api {
         let Receiver::User(user) = &push.receiver else {
             panic!("no message has a topic")
         };
-        self.may_gather.lock().push(push.gathering.is_some());
         let body: Value = serde_json::from_slice(&push.body).unwrap();
         let planned = self
             .planned
@@ -134,16 +131,6 @@ async fn messages_of_a_user_stay_in_order_while_others_overtake() {
         began.elapsed() < Duration::from_secs(6),
         "different users go in parallel"
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_retry_joins_no_batch() {
-    let api = Api::planning("ann", &[Attempt::Unreached(String::from("timeout"))]);
-    let mut deliveries = api.deliveries(MANY);
-    deliveries.add(numbered("ann", 1), 1);
-    deliveries.add(numbered("ann", 2), 2);
-    all_settled(&mut deliveries).await;
-    assert_eq!(*api.may_gather.lock(), [true, false, true]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,8 +12,7 @@ use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use switchboard_deadline::Deadline;
 
-use super::{ApiRequest, Client, NoAnswer, OpenAnswer, Response, Subject};
-use crate::gathering::Item;
+use super::{ApiRequest, Client, NoAnswer, OpenAnswer, Response, Subject, To};
 
 /// Head of an answer, with its unread body.
 type PendingAnswer = BoxFuture<'static, Result<hyper::Response<Incoming>, NoAnswer>>;
@@ -98,10 +97,10 @@ impl RawClient {
             .await
     }
 
-    /// Makes one attempt of a push, at the API in use. As an item, it may travel on a stream.
-    pub async fn push(&self, call: &ApiRequest, item: Option<Item<'_>>) -> Reply {
+    /// Makes one attempt of a push, at the API in use. With `to`, it may travel on a stream.
+    pub async fn push(&self, call: &ApiRequest, to: Option<To<'_>>) -> Reply {
         let api = self.turn();
-        let subject = item.map(|item| Subject::Push(item.target));
+        let subject = to.map(Subject::Push);
         let answer = self.0.apis.attempt(api, subject, call).await;
         Reply { api, answer }
     }

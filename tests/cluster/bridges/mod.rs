@@ -1,9 +1,9 @@
 //! Bridges between a real Redis and a cluster, while either of them and the bridge itself fail.
 
 mod failures;
-mod gathering;
 mod groups;
 mod mishaps;
+mod multiplexing;
 mod refusals;
 mod restarts;
 mod servers;

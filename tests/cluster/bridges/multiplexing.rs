@@ -1,4 +1,4 @@
-//! Bridges whose pushes to different receivers share requests.
+//! Bridges whose pushes to different receivers share a stream.
 
 use futures_util::future::join_all;
 use redis::{Value as Reply, cmd};
@@ -71,11 +71,14 @@ async fn expect_all_in_order(cluster: &Cluster, redis: &Redis) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pushes_to_many_users_share_requests_and_keep_the_order_of_each() {
+async fn pushes_to_many_users_share_a_stream_and_keep_the_order_of_each() {
     let Some(redis) = Redis::start().await else {
         return;
     };
     let cluster = Cluster::start(1, 1).await;
     expect_all_in_order(&cluster, &redis).await;
-    assert!(cluster.batches(&cluster.gateway("gw-1").api(), 200).await > 0);
+
+    let api = cluster.gateway("gw-1").api();
+    let on_stream = r#"switchboard_push_requests_total{route="stream",outcome="delivered"}"#;
+    assert!(cluster.metric(&api, on_stream).await > 0.0);
 }
