@@ -105,11 +105,7 @@ async fn upgrade(
     })?;
 
     if Query::of(request.uri()).parsed("session")? == Some(false) {
-        let upgraded = hyper::upgrade::on(&mut request);
-        if let Some(listener) = request.extensions().get::<Arc<ListenerInfo>>() {
-            let served = service::serve(upgraded, api, caller, listener.stop.clone());
-            listener.run_after_upgrade(Box::pin(served));
-        }
+        begin_without_session(api, caller, request).await?;
         return Ok(accepted);
     }
 
@@ -149,6 +145,26 @@ async fn upgrade(
     let upgraded = hyper::upgrade::on(&mut request);
     tasks.run(async move { serve(upgraded, &peer, permit).await });
     Ok(accepted)
+}
+
+/// Has the listener serve a stream without a session after the upgrade.
+async fn begin_without_session(
+    api: Api,
+    caller: Caller,
+    mut request: Request,
+) -> Result<(), Error> {
+    // A sender of ordered pushes stays with the first process that greets it.
+    let view = api.backend.view();
+    if view.staleness().is_none() {
+        view.linearize().await?;
+    }
+
+    let upgraded = hyper::upgrade::on(&mut request);
+    if let Some(listener) = request.extensions().get::<Arc<ListenerInfo>>() {
+        let served = service::serve(upgraded, api, caller, listener.stop.clone());
+        listener.run_after_upgrade(Box::pin(served));
+    }
+    Ok(())
 }
 
 /// Whether an `attach` can succeed here. A process takes the first gateway that greets it, so one

@@ -260,6 +260,15 @@ async fn each_request_has_the_rights_and_the_rate_of_its_key_until_that_is_revok
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gateway_that_has_never_reached_the_directory_refuses_the_stream() {
+    let mut cluster = Cluster::found(1);
+    cluster.start_gateway("gw-1").await;
+
+    let refused = Stream::without_session(&cluster.gateway("gw-1").api(), None, "").await;
+    assert_eq!(refused.err().unwrap().0, 503);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_stays_in_its_app() {
     let cluster = Cluster::start(1, 1).await;
     let api = cluster.gateway("gw-1").api();
