@@ -122,7 +122,11 @@ export function checkPush(push, options, names, optionNames = NAMES.pushOptions)
 /** @param {Push} push */
 export function pushBody(push) {
   const bytes = copyOfBytes(push.data);
-  return { ...(bytes ? { data_b64: bytes.toString('base64') } : { data: push.data }), ...pushTerms(push) };
+  // A spread of the terms would take a third of the time of a push.
+  const body = /** @type {Record<string, unknown>} */ (pushTerms(push));
+  if (bytes) body.data_b64 = bytes.toString('base64');
+  else body.data = push.data;
+  return body;
 }
 
 /**

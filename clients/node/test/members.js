@@ -2,9 +2,8 @@
 import assert from 'node:assert/strict';
 import { createServer } from 'node:http';
 import { test } from 'node:test';
-import { Service } from 'switchboard-service';
 import { connect, listen, openReadyServer } from './socket-io-testbed.js';
-import { LIMIT, addClient, apis, connectClient, eventually, openRegistry, range, service } from './testbed.js';
+import { LIMIT, addClient, apis, connectClient, eventually, openRegistry, openService, range, service } from './testbed.js';
 
 /** @import { TestContext } from 'node:test' */
 
@@ -73,11 +72,11 @@ test('a watch of topics starts with a lookup that a key with patterns may make',
     const answer = await fetch(`${apis[0]}${request.url}`);
     response.writeHead(answer.status, { 'Content-Type': 'application/json' }).end(await answer.text());
   });
-  const reader = new Service({ apis: [api], deadlineMs: LIMIT.timeout });
-  t.after(() => reader.close());
+  // The first lookup of a service takes its route.
+  const openReader = () => openService(t, { apis: [api], deadlineMs: LIMIT.timeout });
 
-  await reader.watch({ types: ['member.joined'], topic: 'acme:*' });
-  await reader.watch({ types: ['member.joined'], topic: 'acme:*', user: 'acme:ann' });
+  await openReader().watch({ types: ['member.joined'], topic: 'acme:*' });
+  await openReader().watch({ types: ['member.joined'], topic: 'acme:*', user: 'acme:ann' });
   assert.deepEqual([...new Set(paths)], ['/v1/topics/acme:-', '/v1/users/acme:ann']);
 });
 
