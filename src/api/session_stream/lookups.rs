@@ -19,7 +19,7 @@ use crate::extract::read::Freshness;
 use crate::extract::request::Segment;
 use crate::middleware::access;
 use crate::routes::push::body::Text;
-use crate::routes::users::found::{self, FoundUsers};
+use crate::routes::users::found::{self, FoundUsers, Gap};
 use crate::routes::{connections, topics, users};
 use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
@@ -109,36 +109,44 @@ impl Lookups<'_> {
         names.sort_unstable();
         names.dedup();
 
-        let found = match found::find_in_memory(&*self.api.backend, fresh, &names).await {
+        let backend = &*self.api.backend;
+        let mut found = match found::find_in_memory(backend, fresh, &names).await {
             Ok(found) => found,
-            Err(error) => {
-                for (key, _) in lookups {
-                    self.refuse(key, error.clone());
-                }
-                return;
-            }
+            Err(error) => return self.refuse_all(lookups, &error),
         };
 
         let position = |name: &Arc<str>| names.binary_search(name).expect("all names are listed");
+        let later = fresh.after_round();
         let mut positions = Vec::new();
-        let mut incomplete = Vec::new();
+        let mut without_times = Vec::new();
+        let mut missing = Vec::new();
         for (key, users) in lookups {
             positions.clear();
             positions.extend(users.names().iter().map(position));
-            if positions.iter().all(|at| found.is_complete(*at)) {
-                self.answer_users(key, &users, &found, positions.iter().copied());
-            } else {
-                incomplete.push((key, users));
+            match positions.iter().map(|at| found.gap(*at)).max() {
+                None | Some(Gap::None) => {
+                    self.answer_users(key, &users, &found, positions.iter().copied());
+                }
+                Some(Gap::LastSeen) => without_times.push((key, users)),
+                // A node may fail or delay the answer for only this lookup.
+                Some(Gap::Everything) => {
+                    missing.push(Box::pin(self.of_users_alone(&later, key, users)));
+                }
             }
         }
-        drop(found);
 
-        // Each of these asks a node, which may fail or delay only that one.
-        let fresh = fresh.after_round();
-        let alone = incomplete
-            .into_iter()
-            .map(|(key, users)| self.of_users_alone(&fresh, key, users));
-        join_all(alone).await;
+        let with_times = async {
+            if without_times.is_empty() {
+                return;
+            }
+            if let Err(error) = found::ask_last_seen(backend, fresh, &mut found).await {
+                return self.refuse_all(without_times, &error);
+            }
+            for (key, users) in without_times {
+                self.answer_users(key, &users, &found, users.names().iter().map(position));
+            }
+        };
+        tokio::join!(with_times, join_all(missing));
     }
 
     async fn of_users_alone(&self, fresh: &Freshness, key: usize, users: Users) {
@@ -192,6 +200,12 @@ impl Lookups<'_> {
     async fn check_reach(&self, reach: Reach, name: &Segment) -> Result<(), Error> {
         let rule = Rule::of_app(Role::Read, reach);
         access::check_reach(self.api, &rule, self.caller, Some(name)).await
+    }
+
+    fn refuse_all(&self, lookups: Vec<(usize, Users)>, error: &Error) {
+        for (key, _) in lookups {
+            self.refuse(key, error.clone());
+        }
     }
 
     fn refuse(&self, key: usize, error: Error) {

@@ -44,6 +44,16 @@ enum Presence {
     Offline(Option<u64>),
 }
 
+/// Missing part of the state of a user, from the least to the most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Gap {
+    None,
+    /// [`ask_last_seen`] fills this gap.
+    LastSeen,
+    /// The view does not hold the user.
+    Everything,
+}
+
 /// Treatment of users that the view does not hold.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Misses {
@@ -63,8 +73,7 @@ pub(crate) async fn find<'a>(
     Ok(found)
 }
 
-/// Like [`find`], without a wait for any single user. Some may lack a
-/// [complete state](FoundUsers::is_complete).
+/// Like [`find`], without a wait for any single user. The result may have [gaps](FoundUsers::gap).
 pub(crate) async fn find_in_memory<'a>(
     backend: &dyn Backend,
     fresh: &Freshness,
@@ -112,7 +121,7 @@ async fn read<'a>(
 }
 
 /// Asks for the remaining times. Only a cached answer does without them.
-async fn ask_last_seen(
+pub(crate) async fn ask_last_seen(
     backend: &dyn Backend,
     fresh: &Freshness,
     found: &mut FoundUsers<'_>,
@@ -235,12 +244,13 @@ impl<'a> FoundUsers<'a> {
         positions.map(|at| self.users[at].revision).min()
     }
 
-    /// Whether the user at this position can be written.
-    pub(crate) fn is_complete(&self, position: usize) -> bool {
-        matches!(
-            self.users[position].presence,
-            Presence::Online(_) | Presence::Offline(_)
-        )
+    /// Missing part of the state of the user at this position.
+    pub(crate) fn gap(&self, position: usize) -> Gap {
+        match self.users[position].presence {
+            Presence::Online(_) | Presence::Offline(_) => Gap::None,
+            Presence::Unasked => Gap::LastSeen,
+            Presence::Unknown => Gap::Everything,
+        }
     }
 
     /// Answer for the user at this position.
