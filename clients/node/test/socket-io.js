@@ -157,7 +157,13 @@ test('the emits of one turn share few pushes, and each client gets its own in or
 
   // A run for one room, both rooms at once, and everybody come between the single rooms.
   const roomsOf = (/** @type {number} */ n) => (n === 300 ? rooms : n === 400 ? [] : [rooms[n < 5 ? 0 : n % 2] ?? '']);
+
+  // A batch also ends after 100 ms, which a busy machine can take for this loop.
+  const now = performance.now();
+  const clock = t.mock.method(performance, 'now', () => now);
   for (const n of range(600)) sender.io.to(roomsOf(n)).emit('n', n);
+  clock.mock.restore();
+
   for (const [index, client] of clients.entries()) {
     const isOwn = (/** @type {number} */ n) => n === 400 || roomsOf(n).includes(rooms[index] ?? '');
     await client.got(range(600).filter(isOwn).map((n) => ['n', n]));
