@@ -122,12 +122,20 @@ _DEFAULT_WRITER = _writer(None)
 
 def decode(kind: type[T], body: Json, **more: object) -> T:
     """Instance of a data class, without the fields that a later release has added."""
-    fields = body | more
-    for name in fields.keys() - _field_names(kind):  # type: ignore[arg-type]
-        del fields[name]
-    return kind(**fields)
+    names, defaults = _fields_of(kind)  # type: ignore[arg-type]
+    fields = {**defaults, **body, **more}
+    if fields.keys() != names:
+        return kind(**{name: fields[name] for name in names & fields.keys()})
+
+    # The constructor of a frozen class makes a call for each field, which takes most of a lookup.
+    instance = object.__new__(kind)
+    instance.__dict__.update(fields)
+    return instance
 
 
 @cache
-def _field_names(kind: Any) -> frozenset[str]:
-    return frozenset(field.name for field in dataclasses.fields(kind))
+def _fields_of(kind: Any) -> tuple[frozenset[str], Json]:
+    """Names of the fields of a data class, and those defaults that need no factory."""
+    fields = dataclasses.fields(kind)
+    defaults = {field.name: field.default for field in fields if field.default is not dataclasses.MISSING}
+    return frozenset(field.name for field in fields), defaults

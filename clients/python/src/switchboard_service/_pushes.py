@@ -261,7 +261,8 @@ class Push:
 
         if answer.get("stale") and outcome in ("delivered", "accepted"):
             outcome = "stale"
-        return decode(Sent, answer, outcome=outcome, results=[decode(Receipt, one) for one in answer["results"]])
+        results = [decode(Receipt, one) for one in answer["results"]]
+        return decode(Sent, answer, outcome=outcome, results=results, unanswered=answer.get("unanswered", []))
 
     def not_sent(self, error: SwitchboardError, lost: bool) -> Offline | Unsettled | Refused:
         if lost:
