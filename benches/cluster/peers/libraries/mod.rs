@@ -66,7 +66,7 @@ fn limited(plan: Plan) -> Plan {
 pub(crate) async fn run(table: &mut Table) {
     let is_named = |name: &str| has_flag(&format!("--{}", name.to_lowercase()));
     let takes_all = !is_named("http") && !LANGUAGES.iter().any(|it| is_named(it.name));
-    let Some(setup) = Setup::start(is_quick()).await else {
+    let Some(setup) = Setup::start().await else {
         return;
     };
 

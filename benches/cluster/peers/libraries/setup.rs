@@ -30,9 +30,6 @@ const SPECIAL_USERS: usize = 64;
 /// Concurrent requests during the preparation.
 const AT_ONCE: usize = 32;
 
-/// Most clusters to start for one in which no gateway watches the leader, as in 8 of 27.
-const STARTS_MAX: usize = 15;
-
 const FIRST_KEY: &str = "the-first-key-of-the-benchmark-which-is-long-enough";
 
 /// Servers and clients of all measurements.
@@ -66,8 +63,8 @@ pub(super) fn topic(subscribers: usize, user: usize) -> String {
 
 impl Setup {
     /// Starts all servers; `None` without Redis.
-    pub(super) async fn start(is_quick: bool) -> Option<Self> {
-        let cluster = start_cluster(if is_quick { 1 } else { STARTS_MAX }).await;
+    pub(super) async fn start() -> Option<Self> {
+        let cluster = start_cluster().await;
         let (redis, redis_address) = servers::redis(&cluster, 92).await?;
         let follower = &cluster.nodes[(leader(&cluster).await + 1) % cluster.nodes.len()];
 
@@ -154,21 +151,31 @@ impl Setup {
     }
 }
 
-/// Starts clusters until no gateway watches the leader. Gateways choose their node at random, and a
-/// read through the leader has another cost.
-async fn start_cluster(starts_max: usize) -> Cluster {
+/// Starts a cluster whose leader has the fewest watching gateways. A read through the leader has
+/// another cost, and in a new cluster all gateways watch the first leader.
+async fn start_cluster() -> Cluster {
     let flags = ["--anonymous-clients", "--open-routes=health,metrics"];
-    let mut starts = 0;
-    loop {
-        let cluster = Cluster::start_serving_with(&flags, write_secrets).await;
-        starts += 1;
+    let cluster = Cluster::start_serving_with(&flags, write_secrets).await;
 
-        let watchers = watchers(&cluster).await[leader(&cluster).await];
-        if watchers == 0.0 || starts == starts_max {
-            println!("  gateways that watch the leader: {watchers}");
-            return cluster;
-        }
-    }
+    let counts = watchers(&cluster).await.into_iter().enumerate();
+    let fewest = counts.min_by(|(_, one), (_, other)| one.total_cmp(other));
+    let (position, count) = fewest.expect("the cluster has nodes");
+
+    let url = format!("http://{}/v1/cluster/transfer-leader", cluster.nodes[0].api);
+    let headers = [("x-api-key", FIRST_KEY)];
+    let body = json!({"to": position + 1});
+    let leads = poll(PATIENCE, async || {
+        let http = &cluster.http;
+        // The next attempt follows any failure.
+        let _ = http
+            .json(Method::POST, &url, &headers, Some(&body), PATIENCE)
+            .await;
+        (leader(&cluster).await == position).then_some(())
+    });
+    leads.await.expect("the node takes the leadership");
+
+    println!("  gateways that watch the leader: {count}");
+    cluster
 }
 
 fn write_secrets(dir: &Path) -> Vec<(String, String)> {
