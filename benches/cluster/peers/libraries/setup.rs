@@ -30,6 +30,8 @@ const SPECIAL_USERS: usize = 64;
 /// Concurrent requests during the preparation.
 const AT_ONCE: usize = 32;
 
+const TRANSFER: &str = "/v1/cluster/transfer-leader";
+
 const FIRST_KEY: &str = "the-first-key-of-the-benchmark-which-is-long-enough";
 
 /// Servers and clients of all measurements.
@@ -103,13 +105,7 @@ impl Setup {
 
     /// Sends a request with all rights, and returns the body of its response.
     pub(super) async fn ask(&self, method: Method, path: &str, body: Option<Value>) -> Value {
-        let url = format!("http://{}{path}", self.api);
-        let headers = [("x-api-key", FIRST_KEY)];
-        let http = &self.cluster.http;
-        let answer = http.json(method, &url, &headers, body.as_ref(), PATIENCE);
-        let answer = answer.await.expect("the gateway answers");
-        assert!(answer.status < 300, "{path}: {}", answer.body);
-        answer.body
+        ask(&self.cluster, &self.api, method, path, body).await
     }
 
     async fn create_key(&self) -> String {
@@ -161,21 +157,36 @@ async fn start_cluster() -> Cluster {
     let fewest = counts.min_by(|(_, one), (_, other)| one.total_cmp(other));
     let (position, count) = fewest.expect("the cluster has nodes");
 
-    let url = format!("http://{}/v1/cluster/transfer-leader", cluster.nodes[0].api);
-    let headers = [("x-api-key", FIRST_KEY)];
-    let body = json!({"to": position + 1});
+    let api = &cluster.nodes[position].api;
+    let members = ask(&cluster, api, Method::GET, "/v1/cluster", None).await;
+    let mut members = members["members"].as_array().into_iter().flatten();
+    let member = members.find(|member| member["peer"] == cluster.peers()[position]);
+    let body = json!({"to": member.expect("each node is a member")["id"]});
+    ask(&cluster, api, Method::POST, TRANSFER, Some(body)).await;
+
     let leads = poll(PATIENCE, async || {
-        let http = &cluster.http;
-        // The next attempt follows any failure.
-        let _ = http
-            .json(Method::POST, &url, &headers, Some(&body), PATIENCE)
-            .await;
         (leader(&cluster).await == position).then_some(())
     });
     leads.await.expect("the node takes the leadership");
 
     println!("  gateways that watch the leader: {count}");
     cluster
+}
+
+async fn ask(
+    cluster: &Cluster,
+    api: &str,
+    method: Method,
+    path: &str,
+    body: Option<Value>,
+) -> Value {
+    let url = format!("http://{api}{path}");
+    let headers = [("x-api-key", FIRST_KEY)];
+    let http = &cluster.http;
+    let answer = http.json(method, &url, &headers, body.as_ref(), PATIENCE);
+    let answer = answer.await.expect("the gateway answers");
+    assert!(answer.status < 300, "{path}: {}", answer.body);
+    answer.body
 }
 
 fn write_secrets(dir: &Path) -> Vec<(String, String)> {
