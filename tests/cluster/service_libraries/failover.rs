@@ -181,7 +181,14 @@ async fn obey_retry_after(driver: &mut Driver) {
         let first = proxy.next().await;
         let (key, refused) = (first.header("idempotency-key").to_owned(), Instant::now());
         first.answer((StatusCode::TOO_MANY_REQUESTS, [("retry-after", "1")]));
-        let second = proxy.next().await;
+
+        // A second attempt first asks for a stream, which this proxy does not pass.
+        let mut second = proxy.next().await;
+        if second.path.starts_with("/v1/sessions:stream") {
+            second.answer(StatusCode::BAD_REQUEST);
+            second = proxy.next().await;
+        }
+
         // Timers of Node count from the start of a turn of its event loop.
         assert!(refused.elapsed() > Duration::from_millis(900));
         assert_eq!(second.header("idempotency-key"), key);
