@@ -10,22 +10,23 @@ pub(crate) type KeyedHasher = std::hash::RandomState;
 
 /// Random text of 32 hexadecimal digits, which nobody can guess.
 pub(crate) fn token() -> String {
-    format!("{:032x}", u128::from_be_bytes(random()))
+    format!("{:032x}", u128::from_be_bytes(bytes()))
 }
 
 /// Any number.
 pub(crate) fn number() -> usize {
-    usize::from_le_bytes(random())
+    usize::from_le_bytes(bytes())
 }
 
 /// Duration that is longer or shorter than `around` by up to a fifth, so that many processes do not
 /// act at the same time.
 pub(crate) fn jittered(around: Duration) -> Duration {
-    let share = f64::from(u32::from_le_bytes(random())) / f64::from(u32::MAX);
+    let share = f64::from(u32::from_le_bytes(bytes())) / f64::from(u32::MAX);
     around.mul_f64(0.8 + 0.4 * share)
 }
 
-fn random<const N: usize>() -> [u8; N] {
+/// Any bytes.
+pub(crate) fn bytes<const N: usize>() -> [u8; N] {
     #[cfg(feature = "simulation")]
     if crate::simulated::is_active() {
         return std::array::from_fn(|_| switchboard_runtime::random::number().to_le_bytes()[0]);

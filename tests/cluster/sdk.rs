@@ -27,7 +27,7 @@ const OF_THE_SERVER: [&str; 14] = [
     "x509-cert",
 ];
 
-/// Maximum packages that a user of the SDK has to build, with the SDK itself.
+/// Maximum packages that a user of the SDK has to build, with the SDK and without their own.
 const PACKAGES_MAX: usize = 70;
 const PACKAGES_WITH_REGISTRY_MAX: usize = 90;
 
@@ -101,6 +101,7 @@ impl Outside {
         let packages: BTreeSet<&str> = tree
             .lines()
             .filter_map(|line| line.split(' ').next())
+            .filter(|name| *name != "outside")
             .collect();
         assert!(packages.contains("switchboard-client"), "{tree}");
         let of_server = packages

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{SplitSink, SplitStream};
@@ -20,12 +22,12 @@ use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 use tokio_tungstenite::tungstenite::Message;
-use tokio_tungstenite::tungstenite::handshake::client::generate_key;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::HELLO_WITHIN;
 use super::queue::{Limits, Outcome, Queue};
 use crate::http_api::ApiRequest;
+use crate::random;
 use crate::websocket::{self, Close, Silence, Socket};
 
 /// Close code after which a request without a response has had no effect.
@@ -40,7 +42,8 @@ pub(in crate::http_api) type Handshake = BoxFuture<'static, Option<hyper::Respon
 /// Request that opens a stream. It travels like any other request, so the same credentials, proxy
 /// and rules for addresses apply.
 pub(in crate::http_api) fn handshake_request() -> ApiRequest {
-    let key = HeaderValue::try_from(generate_key()).expect("base64 fits into a header");
+    let nonce = STANDARD.encode(random::bytes::<16>());
+    let key = HeaderValue::try_from(nonce).expect("base64 fits into a header");
     ApiRequest {
         headers: HeaderMap::from_iter([
             (CONNECTION, HeaderValue::from_static("Upgrade")),
