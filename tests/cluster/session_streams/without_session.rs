@@ -312,10 +312,14 @@ async fn an_independent_push_waits_for_no_neighbour_and_is_written_once() {
         let push = ann.frame("push").await;
         awaiting.extend(push["data"].as_u64().zip(push["seq"].as_u64()));
     }
-    // An acknowledgement covers all earlier messages, so only the first can have one alone.
-    let (position, seq) = awaiting[0];
-    ann.ack(seq).await;
-    assert_eq!(stream.frame("response").await["re"], ids[position as usize]);
+    // An acknowledgement covers all earlier messages, so the client follows their order. If the
+    // first response waited for the second push, that push would time out.
+    for (position, seq) in awaiting {
+        ann.ack(seq).await;
+        let response = stream.frame("response").await;
+        assert_eq!(response["re"], ids[position as usize]);
+        assert_eq!(response["body"]["outcome"], "delivered", "{response}");
+    }
 
     // The key is the same on another stream, and on the route.
     let mut other = open(&cluster.node(1).api(), &cluster.http).await;
