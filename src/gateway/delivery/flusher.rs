@@ -82,3 +82,73 @@ impl Drop for FilledSockets<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures_util::FutureExt;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::connection::handle::{ClientInfo, ConnectionContext};
+    use crate::metrics::GatewayMetrics;
+    use crate::settings::Settings;
+
+    fn socket() -> Arc<Handle> {
+        let metrics = GatewayMetrics::new("test");
+        let context = ConnectionContext::new(&Settings::default(), &Arc::default(), metrics);
+        let client = ClientInfo {
+            user: "ann".into(),
+            device: "".into(),
+            remote: None,
+            meta: None,
+            connected_at_ms: 0,
+        };
+        Arc::new(Handle::new(client, Arc::new(context), 0))
+    }
+
+    fn is_woken(socket: &Handle) -> bool {
+        socket.woken().now_or_never().is_some()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_socket_is_woken_after_all_ready_batches() {
+        let flusher = Arc::new(Flusher::start());
+        let socket = socket();
+
+        // Each batch becomes ready only when the one before it has ended.
+        let filled = Arc::clone(&socket);
+        let batches = tokio::spawn(async move {
+            for _ in 0..8 {
+                let (flusher, socket) = (Arc::clone(&flusher), Arc::clone(&filled));
+                let batch = tokio::spawn(async move {
+                    flusher.list(DELIVERIES_MIN).wake(socket, WriteDue::Soon);
+                });
+                batch.await.unwrap();
+                assert!(!is_woken(&filled));
+            }
+            flusher
+        });
+        let _flusher = batches.await.unwrap();
+
+        let woken = timeout(Duration::from_secs(1), socket.woken()).await;
+        woken.expect("the flusher wakes the socket");
+    }
+
+    #[tokio::test]
+    async fn a_small_batch_and_a_filling_outbox_wake_at_once() {
+        let flusher = Flusher::start();
+        let cases = [
+            (DELIVERIES_MIN - 1, WriteDue::Soon, true),
+            (DELIVERIES_MIN, WriteDue::Now, true),
+            (DELIVERIES_MIN, WriteDue::Never, false),
+        ];
+
+        for (deliveries, due, wakes) in cases {
+            let socket = socket();
+            flusher.list(deliveries).wake(Arc::clone(&socket), due);
+            assert_eq!(is_woken(&socket), wakes, "{deliveries}, {due:?}");
+        }
+    }
+}

@@ -167,6 +167,31 @@ async fn a_lookup_is_linearizable_and_fails_alone_without_a_majority() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_lookups_of_one_read_get_their_responses_in_one_message() {
+    let cluster = Cluster::start(1, 1).await;
+    let _ann = cluster.connect("gw-1", "ann").await;
+    let mut stream = open(&cluster.gateway("gw-1").api(), &cluster.http).await;
+
+    // Lookups with different read rounds would end in different turns of the writer.
+    for _ in 0..300 {
+        let lookups = vec![lookup(json!({ "user": "ann" })); 50];
+        let ids = stream.send_together(lookups).await;
+        let mut bytes = 0;
+        for _ in ids {
+            let response = stream.frame("response").await;
+            assert_eq!(response["body"]["online"], true, "{response}");
+            bytes += response.to_string().len();
+        }
+
+        let arrays = stream.arrays.replace(Vec::new()).unwrap();
+        assert!(
+            arrays.iter().any(|size| *size > bytes),
+            "{arrays:?} for {bytes} bytes"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_frame_is_refused_by_name_and_harms_no_other() {
     let cluster = Cluster::start(1, 1).await;
     let api = cluster.gateway("gw-1").api();
