@@ -15,6 +15,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::clients::{Clients, MARK, UNANSWERED, reply, string_after};
 use super::commands::Load;
+use super::servers::packages;
 use super::{CLIENTS, System};
 use crate::floors::connect;
 use crate::push::{CALLERS, post};
@@ -463,12 +464,11 @@ async fn keep_pace(address: &str, protocol: Protocol, time: Duration, clients: &
 pub(super) struct NodeLibrary(Child);
 
 impl NodeLibrary {
-    /// Starts the process for the API at this address; `None` without Node.
+    /// Starts the process for the API at this address; `None` without Node or its packages.
     pub(super) fn start(api: &str) -> Option<Self> {
         let mut command = Command::new(installed_as(&["node"])?);
-        command.arg(
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/cluster/peers/library-callers.mjs"),
-        );
+        let folder = packages("benches/cluster/peers/libraries/node", &["clients/node"])?;
+        command.arg(folder.join("pushes.js"));
         command.args([
             format!("http://{api}"),
             CALLERS.to_string(),
