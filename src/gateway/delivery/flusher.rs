@@ -121,7 +121,8 @@ mod tests {
         let filled = Arc::clone(&socket);
         let batches = tokio::spawn(async move {
             for _ in 0..8 {
-                let (flusher, socket) = (Arc::clone(&flusher), Arc::clone(&filled));
+                let flusher = Arc::clone(&flusher);
+                let socket = Arc::clone(&filled);
                 let batch = tokio::spawn(async move {
                     flusher.list(DELIVERIES_MIN).wake(socket, WriteDue::Soon);
                 });
