@@ -6,5 +6,5 @@ read_globals = { 'ARGV', 'KEYS', 'bit', 'cjson', 'cmsgpack', 'redis', 'struct' }
 not_globals = { 'debug', 'dofile', 'io', 'loadfile', 'module', 'os', 'package', 'print', 'require' }
 
 -- Two scripts begin with era.lua, and each leaves one of its functions to the other.
-files['src/store/redis/era+index+stream.lua'] = { ignore = { '211/write_state_even_if_full' } }
+files['src/store/redis/era+index+list+inbox+stream.lua'] = { ignore = { '211/write_state_even_if_full' } }
 files['src/store/redis/era+session.lua'] = { ignore = { '211/count_append' } }

@@ -20,6 +20,9 @@ type MessageRule struct {
 	Age time.Duration `json:"-"`
 	// Bytes is the maximum size of the messages: 1 MiB by default.
 	Bytes int64 `json:"bytes,omitempty"`
+	// UnconfirmedAfter is the delay of EventInboxUnconfirmed, rounded up to seconds and below Age.
+	// The event is off by default, and a negative value turns it off again.
+	UnconfirmedAfter time.Duration `json:"-"`
 
 	_ namedFields
 }
@@ -27,11 +30,28 @@ type MessageRule struct {
 // ruleBody is a rule as the API spells it.
 type ruleBody struct {
 	MessageRule
-	AgeSeconds int64 `json:"age_s,omitempty"`
+	AgeSeconds              int64  `json:"age_s,omitempty"`
+	UnconfirmedAfterSeconds *int64 `json:"unconfirmed_after_s,omitempty"`
 }
+
+func ruleBodyOf(rule MessageRule) ruleBody {
+	body := ruleBody{MessageRule: rule, AgeSeconds: wholeSeconds(rule.Age)}
+	if rule.UnconfirmedAfter != 0 {
+		body.UnconfirmedAfterSeconds = new(int64)
+	}
+	if rule.UnconfirmedAfter > 0 {
+		*body.UnconfirmedAfterSeconds = wholeSeconds(rule.UnconfirmedAfter)
+	}
+	return body
+}
+
+func wholeSeconds(duration time.Duration) int64 { return (millis(duration) + 999) / 1000 }
 
 func (b ruleBody) rule() MessageRule {
 	b.Age = time.Duration(b.AgeSeconds) * time.Second
+	if b.UnconfirmedAfterSeconds != nil {
+		b.UnconfirmedAfter = time.Duration(*b.UnconfirmedAfterSeconds) * time.Second
+	}
 	return b.MessageRule
 }
 
@@ -58,7 +78,7 @@ func (s *Service) SetMessageRule(ctx context.Context, rule MessageRule) (Message
 		return MessageRule{}, errorf(CodeBadRequest, "Age: %v is negative", rule.Age)
 	}
 
-	body := ruleChange{ruleBody{rule, (millis(rule.Age) + 999) / 1000}, unlessNil(rule.Topics), unlessNil(rule.Users)}
+	body := ruleChange{ruleBodyOf(rule), unlessNil(rule.Topics), unlessNil(rule.Users)}
 	body.Name = ""
 
 	var answer ruleBody

@@ -24,8 +24,8 @@ const (
 type WatchOptions struct {
 	// After is the mark or the revision after which the watch starts: now by default.
 	After string
-	// Types limits the watch to these types. nil means all but those of member rules, and an
-	// empty list is refused.
+	// Types limits the watch to these types. nil means all but those of member rules and
+	// inboxes, and an empty list is refused.
 	Types []EventType
 	// User limits the watch to one user, and Prefix to the users whose ID starts with this text.
 	User   string

@@ -31,6 +31,10 @@ const (
 	EventTopicOccupied EventType = "topic.occupied"
 	EventTopicVacated  EventType = "topic.vacated"
 
+	// EventInboxUnconfirmed reports messages that no client has confirmed in time. A watch has it
+	// only if WatchOptions.Types names it.
+	EventInboxUnconfirmed EventType = "inbox.unconfirmed"
+
 	// EventCompacted is a gap: the changes up to OldestRevision are no longer retained, so read the
 	// current state. It passes every filter.
 	EventCompacted EventType = "compacted"
@@ -62,6 +66,10 @@ type WatchEvent struct {
 	MetaVersion uint64          `json:"meta_version,omitempty"`
 	// Cause is closed, crashed, cut_off or key_revoked, in the EventGatewayDown of a server.
 	Cause string `json:"cause,omitempty"`
+	// Position is that of the newest overdue message, in EventInboxUnconfirmed.
+	Position string `json:"position,omitempty"`
+	// Count is the number of unconfirmed messages up to Position.
+	Count int `json:"count,omitempty"`
 
 	OldestRevision uint64 `json:"oldest_revision,omitempty"`
 

@@ -161,7 +161,11 @@ impl History {
                     invoked: event,
                     ended: None,
                 });
-            } else if let Some(nth) = open.remove(&event.process) {
+            } else if let Some(&nth) = open.get(&event.process)
+                // Notes share the process of the nemesis, and end none of its faults.
+                && operations[nth].invoked.f == event.f
+            {
+                open.remove(&event.process);
                 operations[nth].ended = Some(event);
             }
         }

@@ -367,6 +367,12 @@ impl Raft {
         self.inner.reads.index().await
     }
 
+    /// Lets the readers on the current runtime run their rounds there, and not on the runtime of
+    /// the log. Only the first call counts.
+    pub fn run_reads_here(&self) {
+        self.inner.reads.run_here(&self.inner.tasks);
+    }
+
     /// Whether a majority confirms this leadership after the call began. All that was acknowledged
     /// before is applied then. [`Self::read_index`] alone also succeeds by way of a later leader.
     pub async fn confirm(&self, leadership: &Leadership) -> bool {

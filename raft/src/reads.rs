@@ -5,16 +5,20 @@
 //! share rounds: those that arrive during one round share the next. A reader never joins a round
 //! that began before its request, because that round may miss a write that was acknowledged in
 //! between. Among three voters, a follower's request can replace the heartbeats: see [`pair`].
+//!
+//! The runtime of the application can have rounds and a link of its own. A read at a follower then
+//! wakes only the leader's thread and its own. Readers on the log's runtime wait for no other one.
 
 mod pair;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use switchboard_deadline::Deadline;
+use tokio::runtime::{self, Handle};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::apply::{OpenRaft, Progress};
@@ -64,11 +68,14 @@ pub(crate) enum RoundError {
 
 type Round = Result<u64, RoundError>;
 
+/// Queue of the readers that wait for the next round.
+type Readers = mpsc::Sender<oneshot::Sender<Round>>;
+
 /// Rounds that this member runs as the leader.
 #[derive(Clone)]
 pub(crate) struct LocalRounds {
     raft: OpenRaft,
-    waiting: mpsc::Sender<oneshot::Sender<Round>>,
+    waiting: Readers,
 }
 
 impl LocalRounds {
@@ -115,10 +122,12 @@ async fn share_rounds<F: Future<Output = Round>>(
 #[derive(Clone)]
 pub(crate) struct Reads {
     pub(crate) local: LocalRounds,
-    waiting: mpsc::Sender<oneshot::Sender<Round>>,
+    waiting: Readers,
+    /// Runtime of the application, with the queue for its own rounds.
+    application: OnceLock<(runtime::Id, Readers)>,
     raft: OpenRaft,
+    member: Arc<LocalMember>,
     progress: Arc<Progress>,
-    within: Duration,
 }
 
 /// Runs rounds by the current leader, whichever member that is.
@@ -127,8 +136,6 @@ struct Rounds {
     local: LocalRounds,
     member: Arc<LocalMember>,
     links: Arc<LinkPool>,
-    /// Time limit of a round, including the wait for a leader.
-    within: Duration,
 }
 
 impl Reads {
@@ -141,14 +148,11 @@ impl Reads {
         counters: Arc<ReplicaCounters>,
         tasks: &Tasks,
     ) -> Reads {
-        let limits = &member.limits;
-        let (to_local, local_readers) = mpsc::channel(limits.reads_waiting);
-        let (waiting, readers) = mpsc::channel(limits.reads_waiting);
+        let (to_local, local_readers) = mpsc::channel(member.limits.reads_waiting);
         let local = LocalRounds {
             raft: raft.clone(),
             waiting: to_local,
         };
-        let within = limits.read_within;
 
         let leader = raft.clone();
         tasks.spawn(share_rounds(local_readers, move || {
@@ -157,32 +161,49 @@ impl Reads {
             async move { confirm(&leader).await }
         }));
 
-        let rounds = Arc::new(Rounds {
+        let rounds = Rounds {
             raft: raft.clone(),
             local: local.clone(),
-            within: member.limits.answer_within,
-            member,
+            member: member.clone(),
             links,
-        });
-        tasks.spawn(share_rounds(readers, move || {
-            let rounds = rounds.clone();
-            async move { rounds.run().await }
-        }));
-
+        };
         Reads {
             local,
-            waiting,
+            waiting: rounds.start(tasks),
+            application: OnceLock::new(),
             raft,
+            member,
             progress,
-            within,
+        }
+    }
+
+    /// See [`Raft::run_reads_here`](crate::Raft::run_reads_here).
+    pub(crate) fn run_here(&self, tasks: &Tasks) {
+        self.application.get_or_init(|| {
+            let rounds = Rounds {
+                raft: self.raft.clone(),
+                local: self.local.clone(),
+                member: self.member.clone(),
+                // A socket belongs to the runtime that has opened it.
+                links: Arc::default(),
+            };
+            (Handle::current().id(), rounds.start(tasks))
+        });
+    }
+
+    /// Queue of the rounds for the caller's runtime.
+    fn readers(&self) -> &Readers {
+        match self.application.get() {
+            Some((runtime, readers)) if *runtime == Handle::current().id() => readers,
+            _ => &self.waiting,
         }
     }
 
     /// See [`Raft::read_index`](crate::Raft::read_index).
     pub(crate) async fn index(&self) -> Result<u64, ReadError> {
-        let deadline = Deadline::after(self.within);
+        let deadline = Deadline::after(self.member.limits.read_within);
         let (to, answer) = oneshot::channel();
-        self.waiting.try_send(to).map_err(|e| match e {
+        self.readers().try_send(to).map_err(|e| match e {
             mpsc::error::TrySendError::Full(_) => ReadError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => ReadError::Stopped,
         })?;
@@ -228,10 +249,18 @@ async fn confirm(raft: &OpenRaft) -> Round {
 }
 
 impl Rounds {
+    /// Starts the task of these rounds on the current runtime.
+    fn start(self, tasks: &Tasks) -> Readers {
+        let (waiting, readers) = mpsc::channel(self.member.limits.reads_waiting);
+        tasks.spawn(async move { share_rounds(readers, || self.run()).await });
+        waiting
+    }
+
     /// One round by the current leader. Tried again while the leadership changes, because a later
     /// round serves as well.
     async fn run(&self) -> Round {
-        let deadline = Deadline::after(self.within);
+        // The limit includes the wait for a leader.
+        let deadline = Deadline::after(self.member.limits.answer_within);
         // One receiver for all attempts: a new one would take earlier changes for news, and never
         // wait.
         let mut changes = self.raft.server_metrics();

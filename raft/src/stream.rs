@@ -5,6 +5,7 @@ use std::io;
 
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
 
 /// A reliable, ordered, two-way stream of bytes. Nagle's algorithm should be off.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -16,4 +17,8 @@ pub trait Connect: Send + Sync + 'static {
     /// Connects to the peer address of a member. The caller limits the time and may drop the
     /// future.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Stream>>>;
+
+    /// Learns that an attempt which began at this time has not led to the wanted member. A name
+    /// may have another address.
+    fn doubt(&self, _address: &str, _began: Instant) {}
 }

@@ -291,6 +291,41 @@ async fn a_member_that_votes_for_another_one_confirms_its_leader_no_more() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_founder_that_has_only_voted_learns_of_its_removal() {
+    let (dir, nodes, switch) = three_and_more(0).await;
+    let leader = leader(&nodes).await;
+    all_reached(&nodes, leader).await;
+    let removed = leader % 3 + 1;
+    nodes[&removed].shutdown().await;
+    nodes[&leader].remove(removed).await.unwrap();
+
+    let start = async |switch: Arc<Switch>| {
+        let mut settings = Settings::new(removed, "test", dir.path().join("voted"), removed);
+        for id in 1..=3 {
+            let peer = id.to_string();
+            let api = String::new();
+            settings.founders.insert(id, Addresses { peer, api });
+        }
+        let started = Raft::start(settings, Arc::new(LastValue::default()), switch);
+        started.await.unwrap()
+    };
+    let alone = start(Arc::default()).await;
+    let request = VoteRequest {
+        vote: Vote::new(1, leader),
+        last_log_id: None,
+        leadership_transfer_from: None,
+    };
+    assert!(alone.parts().0.vote(request).await.unwrap().vote_granted);
+    alone.shutdown().await;
+    drop(alone);
+
+    let returned = start(switch).await;
+    let mut is_removed = returned.parts().1.removed.subscribe();
+    let learned = timeout(patience(), is_removed.wait_for(|is_removed| *is_removed)).await;
+    assert!(learned.is_ok(), "{:?}", returned.standing());
+}
+
 /// Answer to a heartbeat; `None` if it takes much longer than any answer that does not wait for a
 /// disk.
 async fn ask(

@@ -339,12 +339,25 @@ pub struct FeedRequest {
 
 impl FeedRequest {
     /// Types of the changes about members, which a feed has only if it names them.
-    pub const MEMBER_TYPES: [&'static str; 4] = [
+    const MEMBER_TYPES: [&'static str; 4] = [
         "member.joined",
         "member.left",
         "topic.occupied",
         "topic.vacated",
     ];
+
+    /// Type of the event about an overdue inbox. A feed has it only by its name, too.
+    pub const INBOX_TYPE: &'static str = "inbox.unconfirmed";
+
+    /// Whether a feed that names no types has this one.
+    pub fn is_default_type(name: &str) -> bool {
+        name != Self::INBOX_TYPE && !Self::MEMBER_TYPES.contains(&name)
+    }
+
+    /// Whether the feed has events about inboxes.
+    pub fn wants_inboxes(&self) -> bool {
+        self.types.iter().any(|name| name == Self::INBOX_TYPE)
+    }
 
     /// Whether the feed has changes about members.
     pub fn wants_members(&self) -> bool {

@@ -9,7 +9,7 @@ use axum::Router;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::get;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
@@ -32,7 +32,7 @@ const CLIENT: (&str, &str) = (
     include_str!("../../clients/js/dist/switchboard.js"),
 );
 
-const FILES: [(&str, &str); 44] = files![
+const FILES: [(&str, &str); 45] = files![
     "access.js",
     "api.js",
     "app.js",
@@ -51,6 +51,7 @@ const FILES: [(&str, &str); 44] = files![
     "losses.js",
     "marks.js",
     "messages.js",
+    "outage.js",
     "pages/api.js",
     "pages/apps.js",
     "pages/audit.js",
@@ -79,14 +80,17 @@ const FILES: [(&str, &str); 44] = files![
     "tables.css",
 ];
 
-/// Sources that the page may use. `connect-src` continues with the address of a test client.
+/// Sources that the page may use.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; base-uri 'none'; \
     form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'; \
-    connect-src 'self'";
+    frame-src 'self'; connect-src 'self'";
+
+/// Policy of the frame that opens the socket of the test client. It ends with that address.
+const FRAME_POLICY: &str = "default-src 'none'; frame-ancestors 'self'; connect-src";
 
 #[derive(Deserialize)]
 struct PageQuery {
-    /// WebSocket URL of the gateway to which the page connects a test client.
+    /// WebSocket URL of a gateway, for the frame of a test client in place of the page.
     client: Option<String>,
 }
 
@@ -116,30 +120,40 @@ async fn page(
     headers: HeaderMap,
 ) -> Response {
     let client = query.ok().and_then(|Query(query)| query.client);
-    let socket = client
-        .and_then(|url| socket_source(&*backend, &url))
-        .unwrap_or_default();
-    let policy = HeaderValue::try_from(format!("{POLICY}{socket}"))
-        .expect("a source has visible characters only");
+    let Some(url) = client else {
+        let policy = [(header::CONTENT_SECURITY_POLICY, POLICY)];
+        return (policy, file("index.html", PAGE, &headers)).into_response();
+    };
 
-    let mut response = file("index.html", PAGE, &headers);
-    response
-        .headers_mut()
-        .insert(header::CONTENT_SECURITY_POLICY, policy);
-    response
+    // Neither the author of a link nor a stranger can choose another address than a gateway's.
+    let sessions = backend.view().sessions().value;
+    let announced = sessions
+        .iter()
+        .filter_map(|live| live.session.addresses.url.as_deref());
+    let wanted = socket_source(&url);
+    let source = announced
+        .filter_map(socket_source)
+        .find(|it| Some(it) == wanted.as_ref());
+    let (source, text) = match &source {
+        Some(source) => (&**source, ""),
+        None => (
+            "'none'",
+            "No gateway announces this address for its clients.",
+        ),
+    };
+
+    let headers = [
+        (
+            header::CONTENT_SECURITY_POLICY,
+            format!("{FRAME_POLICY} {source}"),
+        ),
+        (header::CACHE_CONTROL, String::from("no-store")),
+    ];
+    (headers, Html(text)).into_response()
 }
 
-/// Source for `connect-src` with a leading space, if a gateway has this URL for clients. So neither
-/// the author of a link nor a stranger can choose another address.
-fn socket_source(backend: &dyn Backend, url: &str) -> Option<String> {
-    let sessions = backend.view().sessions().value;
-    let is_announced = sessions
-        .iter()
-        .any(|live| live.session.addresses.url.as_deref() == Some(url));
-    if !is_announced {
-        return None;
-    }
-
+/// Source for `connect-src` that allows a WebSocket URL.
+fn socket_source(url: &str) -> Option<String> {
     let uri: Uri = url.parse().ok()?;
     let scheme = uri
         .scheme()
@@ -149,7 +163,7 @@ fn socket_source(backend: &dyn Backend, url: &str) -> Option<String> {
     address
         .bytes()
         .all(is_plain)
-        .then(|| format!(" {scheme}://{address}"))
+        .then(|| format!("{scheme}://{}", address.to_ascii_lowercase()))
 }
 
 /// Response with an embedded file, or 304 if the browser has it. Browsers ask each time, so a new

@@ -1,26 +1,30 @@
 //! State of all handlers, and their requests to the directory.
 
+use std::mem::Discriminant;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use axum::http::{HeaderName, HeaderValue};
 use bytes::Bytes;
 use switchboard_deadline::Deadline;
-use switchboard_directory::{Directory, KeyHash};
+use switchboard_directory::{Directory, Epoch, KeyHash};
 use switchboard_push::carrier::Carrier;
 use switchboard_push::carrier::StreamRefusals;
 use switchboard_push::shares;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::http::{Applied, ErrorCode};
-use switchboard_wire::peer::{Answer, Failure};
+use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk};
 use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::Semaphore;
 
 use crate::backend::{
     BackendRole, FeedError, ForwardedResponse, GatewayRole, NodeRole, StateError,
 };
+use crate::diagnosis::{Facts, ReadError};
 use crate::request_metrics::RequestMetrics;
+use crate::shared_reads::SharedReads;
 use crate::{ApiLimits, Backend, Error, telemetry, token_bucket};
 
 /// Interval between log lines about refused strangers, and about records that were not stored.
@@ -50,6 +54,27 @@ impl AuditLog {
             losses: Arc::new(LogThrottle::every(STRANGERS_EVERY)),
         }
     }
+}
+
+/// Credentials with which a diagnosis reads its facts.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Credentials {
+    /// Key and app of the caller.
+    pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
+    /// Whether the caller is a process of the cluster.
+    pub(crate) is_trusted: bool,
+}
+
+/// Running reads that ask all processes.
+#[derive(Default)]
+pub(crate) struct Surveys {
+    pub(crate) of_cluster: SharedReads<Credentials, Arc<Facts>>,
+    /// Lists of servers, by their paths.
+    pub(crate) of_servers: SharedReads<(Credentials, String), Result<Bytes, ReadError>>,
+    /// Reports of directory nodes, by node and path.
+    pub(crate) of_nodes: SharedReads<(u64, String), Option<Bytes>>,
+    /// Reports of gateways, by session and kind.
+    pub(crate) of_gateways: SharedReads<(Epoch, Discriminant<GatewayAsk>), Option<GatewayAnswer>>,
 }
 
 /// State of all handlers.
@@ -90,6 +115,7 @@ pub(crate) struct ApiState {
     pub(crate) audit: Arc<AuditLog>,
     /// Refused session streams. A gateway shares them with its carrier.
     pub(crate) stream_refusals: Arc<StreamRefusals>,
+    pub(crate) surveys: Surveys,
     /// Limits the log lines about failed pushes of goim's services.
     pub(crate) goim_failures: Arc<LogThrottle>,
     /// OpenAPI description, made at the first request.
@@ -126,6 +152,7 @@ impl Api {
             event_rates: Arc::default(),
             audit: Arc::new(AuditLog::new(&info.role, &info.id)),
             stream_refusals: stream_refusals.unwrap_or_default(),
+            surveys: Surveys::default(),
             goim_failures: Arc::default(),
             description: OnceLock::new(),
         }))

@@ -34,6 +34,7 @@ mod metric_table;
 mod middleware;
 pub mod nodes;
 mod openapi;
+mod own_node;
 mod policy;
 mod process_metrics;
 pub mod pusher;
@@ -43,6 +44,7 @@ mod router;
 mod routes;
 mod rule;
 mod session_stream;
+mod shared_reads;
 pub mod spelling;
 pub mod telemetry;
 #[cfg(any(test, feature = "testing"))]
@@ -71,6 +73,7 @@ pub use backend::{
 };
 pub use limits::{ApiLimits, DefaultTtls, PUSH_BYTES_CEILING};
 pub use middleware::access::TrustedProcess;
+pub use own_node::OwnNode;
 pub use policy::{AccessPolicy, GoimNodes, KeyPolicy, Origin};
 pub use router::{ApiRouter, router, routers};
 pub use routes::apps::fixed::fixed_app;

@@ -130,7 +130,7 @@ impl Default for ApiLimits {
             bodies_bytes_max: 64 << 20,
             body_timeout: Duration::from_secs(10),
             page_max: 10_000,
-            page_scan_max: 20_000,
+            page_scan_max: 200_000,
             watches_max: 1000,
             leader_requests_max: 8192,
             ask_timeout: Duration::from_secs(10),

@@ -1,6 +1,7 @@
 //! Log of the process: its filter, its format, and its way to stderr.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
+use std::borrow::Cow;
 use std::io::{self, IsTerminal};
 use std::panic::PanicHookInfo;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -151,13 +152,33 @@ impl MakeWriter<'_> for Stderr {
 
 impl io::Write for Line {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        log_queue::write(line, self.0);
+        log_queue::write(&unbroken(line), self.0);
         Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Line whose inner line breaks are escaped, so that no text from outside can forge another one.
+fn unbroken(line: &[u8]) -> Cow<'_, [u8]> {
+    let is_break = |byte: &u8| matches!(byte, b'\n' | b'\r');
+    let text = line.strip_suffix(b"\n").unwrap_or(line);
+    if !text.iter().any(is_break) {
+        return Cow::Borrowed(line);
+    }
+
+    let mut escaped = Vec::with_capacity(line.len());
+    for byte in text {
+        if is_break(byte) {
+            escaped.extend(byte.escape_ascii());
+        } else {
+            escaped.push(*byte);
+        }
+    }
+    escaped.push(b'\n');
+    Cow::Owned(escaped)
 }
 
 #[cfg(test)]
@@ -193,5 +214,11 @@ mod tests {
         let meant = "switchboard_api=debug,switchboard_runtime::net::http=trace,switchboard_program::roles=info,switchboard::trace=debug,switchboard=warn,info";
         assert_eq!(by_package(filter), meant);
         assert_eq!(by_package("switchboard::peer"), "switchboard_peer::links");
+    }
+
+    #[test]
+    fn a_line_stays_one_line() {
+        assert_eq!(&*unbroken(b"a\r\nERROR b\n"), b"a\\r\\nERROR b\n");
+        assert_eq!(&*unbroken(b"a\n"), b"a\n");
     }
 }

@@ -281,6 +281,7 @@ pub(crate) const METRICS: &[Metric] = &[
     counter(GATEWAY, "switchboard_gateway_stream_reads_total", "Reads of the message store for clients: the bounds of a stream, or a page of its messages.")
         .by(&["kind=bounds|page"]),
     counter(GATEWAY, "switchboard_gateway_recovered_messages_total", "Messages that clients got from the store."),
+    counter(GATEWAY, "switchboard_gateway_dropped_confirmations_total", "Confirmations of clients dropped because too many waited for the message store."),
     counter(GATEWAY, "switchboard_gateway_stream_gaps_total", "Gaps in streams of stored messages that clients were told of.")
         .by(&["reason=lost|no_position|invalid_position|not_stored"]),
 
@@ -342,8 +343,9 @@ pub(crate) const METRICS: &[Metric] = &[
         .by(&["cause=key|role|app|limit|draining|name_taken|not_a_gateway|other"]),
 
     // Message store
-    counter(SERVERS, "switchboard_store_requests_total", "Appended messages, reads and deletes of this process, by result.")
-        .by(&["operation=append|read|delete result=ok|key_reused|unavailable|unknown|full"]),
+    counter(SERVERS, "switchboard_store_requests_total", "Appended messages, confirmations and other requests of this process, by result.")
+        .by(&["operation=append|read|delete|confirm|report result=ok|key_reused|unavailable|unknown|full"]),
+    counter(NODE, "switchboard_store_unconfirmed_events_total", "Events inbox.unconfirmed that this node has made as the leader."),
     counter(NODE, "switchboard_store_sweeps_total", "Walks of this node, as the leader, over the messages in Redis.")
         .by(&["result=ok|partial|failed"]),
     counter(NODE, "switchboard_store_idle_streams_dropped_total", "Streams without messages that this node removed from a full Redis."),

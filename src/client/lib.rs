@@ -49,7 +49,7 @@ pub use registry::names::{Claim, ClaimError, Loss, Message, OwnedName};
 pub use registry::{Registration, Registry};
 pub use switchboard_wire::http::{
     Applied, CallResponse, ConnectionBody as Connection, ConnectionList, DisconnectAnswer,
-    DisconnectBody as Disconnect, ErrorBody, ErrorCode, ErrorDetail, HandlerError,
+    DisconnectBody as Disconnect, ErrorBody, ErrorCode, ErrorDetail, HandlerError, InboxState,
     MemberRuleInfo as MemberRule, MessagePage, MetaAnswer, OwnerBody as Owner, PushAnswer,
     PushOutcome, PushTarget as PushResult, RawValueEq, ReplyError, RuleTopics,
     StoredMessageBody as StoredMessage, TargetStatus, TopicUsers, UserBody as User, UserPushed,

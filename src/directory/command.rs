@@ -8,6 +8,7 @@ use super::apps::AppCommand;
 use super::attachments::AttachmentCommand;
 use super::audit::AuditRecord;
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
+use super::inboxes::InboxReport;
 use super::keys::ApiKey;
 use super::limits;
 use super::members::MemberCommand;
@@ -57,6 +58,9 @@ pub const FORMAT_14: u8 = 14;
 
 /// Format with the names of webhooks, and their pause in a restored cluster.
 pub const FORMAT_15: u8 = 15;
+
+/// Format with events about unconfirmed messages, and rules that ask for them.
+pub const FORMAT_16: u8 = 16;
 
 /// Entry of the replicated log, with commands of many gateways. They are applied in order, and all
 /// have the index of the entry as their revision.
@@ -222,6 +226,9 @@ pub enum Command {
     WriteStore(StoreWrite),
     /// Registers a named webhook, or resumes webhooks. Marks the state as one of format 15.
     Webhook(WebhookCommand),
+    /// Gives feeds the events about overdue inboxes. It shares its entry with no other change, and
+    /// marks the state as one of format 16.
+    ReportInboxes(Vec<InboxReport>),
 }
 
 /// Owner of a URL that may have credentials.
@@ -278,6 +285,10 @@ impl Command {
     /// Log format that the command needs.
     pub fn format(&self) -> u8 {
         match self {
+            Self::ReportInboxes(_) => FORMAT_16,
+            Self::Rule(RuleCommand::Put { rule, .. }) if rule.unconfirmed_after_s.is_some() => {
+                FORMAT_16
+            }
             Self::Webhook(_) => FORMAT_15,
             Self::WriteStore(_) => FORMAT_14,
             Self::PutKey(key) if key.lacks_a_kind() => FORMAT_13,
@@ -317,6 +328,7 @@ impl Command {
             ) => *limit as usize,
             Self::RecordAudit(records) => records.len().max(1),
             Self::ForgetGateways { names } => names.len().max(1),
+            Self::ReportInboxes(reports) => reports.len().max(1),
             Self::App(AppCommand::DropMembers { .. }) => limits::OP_TOPICS_MAX,
             // The cost of these is bounded by the connections of one user, or independent of the
             // state's size.

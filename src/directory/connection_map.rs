@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::copy::ConnectionList;
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
-use super::in_place::{self, ConnectionVisitor};
+use super::in_place::{self, ConnectionVisitor, Skipped, Wanted};
 use super::outcome::{Connection, Session};
 use super::packed::ConnectionRef;
 use super::page::runs;
@@ -137,15 +137,8 @@ impl ConnectionMap {
 
     /// Visits the id, grant and device of each connection of a user. This allocates nothing for
     /// usual devices.
-    pub fn grants_of(&self, user: &str, mut visit: impl FnMut(ConnectionId, Revision, Arc<str>)) {
-        let Some(of_user) = self.users.get(hash_of(user), user, &self.pages) else {
-            return;
-        };
-
-        for (id, location) in of_user.locations(&self.pages) {
-            let connection = self.pages.at(location);
-            visit(id, connection.granted, connection.shared_device());
-        }
+    pub fn grants_of(&self, user: &str, visit: impl FnMut(ConnectionId, Revision, Arc<str>)) {
+        in_place::visit_grants(&self.users, &self.pages, user, visit);
     }
 
     /// Number of a user's connections in the sessions that `counts` selects. This visits none of
@@ -186,6 +179,18 @@ impl ConnectionMap {
         self.pages
             .scan(epoch, after)
             .map(|(id, packed)| (id, packed.to_connection()))
+    }
+
+    /// Passes the connections of these sessions after `after` up to the first wanted one, `budget`
+    /// at most.
+    pub fn seek(
+        &self,
+        epochs: impl Iterator<Item = Epoch>,
+        after: Option<ConnectionId>,
+        budget: usize,
+        is_wanted: &Wanted<'_>,
+    ) -> Skipped {
+        in_place::seek(&self.pages, epochs, after, budget, is_wanted)
     }
 
     /// Checks that the pages and the index agree.

@@ -1,10 +1,13 @@
 //! Reads of many users from the packed pages, without a copy of their connections.
 
+use std::sync::Arc;
+
 use super::ids::{ConnectionId, Epoch, Revision};
 use super::outcome::{Connection, Session};
+use super::packed::ConnectionNames;
 use super::pages::Pages;
 use super::remote::AddressText;
-use super::users::UserIndex;
+use super::users::{UserIndex, hash_of};
 
 /// Live connection with the borrowed facts that a lookup shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,4 +83,55 @@ pub(super) fn visit_users<'s>(
             visit(position, connection);
         }
     }
+}
+
+/// Visits the id, grant and device of each connection of a user.
+pub(super) fn visit_grants(
+    index: &UserIndex,
+    pages: &Pages,
+    user: &str,
+    mut visit: impl FnMut(ConnectionId, Revision, Arc<str>),
+) {
+    let Some(of_user) = index.get(hash_of(user), user, pages) else {
+        return;
+    };
+
+    for (id, location) in of_user.locations(pages) {
+        let connection = pages.at(location);
+        visit(id, connection.granted, connection.shared_device());
+    }
+}
+
+/// Test of a connection.
+pub type Wanted<'a> = dyn Fn(ConnectionNames<'_>) -> bool + 'a;
+
+/// Unwanted connections that a search has passed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Skipped {
+    /// Their number.
+    pub count: usize,
+    /// Id of the last one.
+    pub last: Option<ConnectionId>,
+}
+
+/// Passes the connections of ascending sessions after `after` up to the first wanted one, `budget`
+/// at most.
+pub(super) fn seek(
+    pages: &Pages,
+    epochs: impl Iterator<Item = Epoch>,
+    after: Option<ConnectionId>,
+    budget: usize,
+    is_wanted: &Wanted<'_>,
+) -> Skipped {
+    let all = epochs.flat_map(|epoch| {
+        let after = after.filter(|id| id.epoch == epoch);
+        pages.scan_names(epoch, after.map(|id| id.serial))
+    });
+
+    // `fold` runs the nested iterators as plain loops, which `for` does not.
+    let unwanted = all.take(budget).take_while(|(_, names)| !is_wanted(*names));
+    unwanted.fold(Skipped::default(), |skipped, (id, _)| Skipped {
+        count: skipped.count + 1,
+        last: Some(id),
+    })
 }

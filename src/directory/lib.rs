@@ -28,6 +28,7 @@ mod former_gateways;
 pub mod fuzz;
 mod ids;
 mod in_place;
+mod inboxes;
 mod interner;
 mod invariants;
 mod keys;
@@ -69,12 +70,13 @@ pub use audit::AuditRecord;
 pub use command::{
     Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORMAT_3, FORMAT_4, FORMAT_5,
     FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11, FORMAT_12, FORMAT_13, FORMAT_14,
-    FORMAT_15, GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason, Register, Release,
-    UrlOwner, Whom,
+    FORMAT_15, FORMAT_16, GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason,
+    Register, Release, UrlOwner, Whom,
 };
 pub use connection_map::ConnectionMap;
 pub use ids::{ConnectionId, Epoch, NotAConnectionId, Revision, Serial};
-pub use in_place::{BorrowedConnection, ConnectionVisitor};
+pub use in_place::{BorrowedConnection, ConnectionVisitor, Skipped, Wanted};
+pub use inboxes::{InboxEvent, InboxReport};
 pub use keys::{ApiKey, ApiKeys, KeyHash, KeyRefused, NotARole, Role};
 pub use members::absences::AbsenceQueue;
 pub use members::occupied::OccupiedTopics;
@@ -86,6 +88,7 @@ pub use outcome::{
     Applied, BatchDone, BatchRefused, Connection, DrainMark, DrainRefused, Event, Invalid,
     OpOutcome, OpRefused, OpenRefused, Outcome, Owner, Session, SessionEnd,
 };
+pub use packed::ConnectionNames;
 pub use read::{Asked, BannedUser, EndedSession, Gateway, LiveConnection, LiveSession, Stats};
 pub use restore::{NoRevisionsLeft, RESTORE_DISTANCE, REVISION_MAX};
 pub use revocations::{Revocation, RevocationRefused, RevokedUsers};

@@ -7,14 +7,16 @@
 
 pub(super) mod abbreviated;
 mod number_filter;
+mod repeats;
 
 use std::cmp::Ordering;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::packed::{RecordReader, put_varint, text, varint_bytes};
 use super::page::{make_room, replace, shrink};
 use number_filter::NumberFilter;
+use repeats::Repeats;
 
 /// Size above which a block is split. A search reads half a leaf, and a node costs about 120 bytes
 /// beside its records.
@@ -54,6 +56,8 @@ struct Node<const WORDS: usize> {
     children: Vec<(usize, Arc<Self>)>,
     /// Numbers of a leaf; empty in a branch.
     numbers: NumberFilter<WORDS>,
+    /// Summary of all pairs below, from a search until the next change.
+    repeats: OnceLock<Repeats>,
 }
 
 /// Pair in a block.
@@ -363,7 +367,7 @@ impl<const WORDS: usize> NameSet<WORDS> {
             *root = Node {
                 block: SMALLEST.to_vec(),
                 children: vec![(0, lower)],
-                numbers: NumberFilter::default(),
+                ..Node::default()
             };
             root.insert_child(1, upper);
         } else if let [(_, only)] = &root.children[..] {
@@ -533,6 +537,7 @@ impl<const WORDS: usize> Node<WORDS> {
         later_bounds: &[u8],
         change: impl FnOnce(&mut Vec<u8>, &[u8]) -> T,
     ) -> T {
+        self.repeats.take();
         if self.children.is_empty() {
             let result = change(&mut self.block, later_bounds);
             self.numbers = self.filter();
@@ -561,6 +566,7 @@ impl<const WORDS: usize> Node<WORDS> {
 
     /// Adds a leaf behind all others of this branch.
     fn push_leaf(&mut self, leaf: Self) {
+        self.repeats.take();
         let count = self.children.len();
         let (_, last) = &mut self.children[count - 1];
         if last.children.is_empty() {
@@ -604,6 +610,7 @@ impl<const WORDS: usize> Node<WORDS> {
     }
 
     fn append(&mut self, upper: &Self) {
+        self.repeats.take();
         let end = self.block.len();
         replace(&mut self.block, end..end, &upper.block);
         self.children.extend_from_slice(&upper.children);
@@ -623,6 +630,7 @@ impl<const WORDS: usize> Node<WORDS> {
     }
 
     fn split_off(&mut self, index: usize, offset: usize) -> Self {
+        self.repeats.take();
         abbreviated::spell_out(&mut self.block, offset);
 
         // A leaf has records, but no children to divide.
@@ -630,7 +638,7 @@ impl<const WORDS: usize> Node<WORDS> {
         let mut upper = Self {
             block: self.block.split_off(offset),
             children,
-            numbers: NumberFilter::default(),
+            ..Self::default()
         };
 
         upper.locate_bounds();

@@ -8,6 +8,7 @@ use super::apps::{AppRefused, ChannelChange};
 use super::attachments::{AttachRefused, Attachment};
 use super::command::{Ban, DrainPlan, GatewayAddresses, Per, Reason, Release};
 use super::ids::{ConnectionId, Epoch, Revision};
+use super::inboxes::InboxEvent;
 use super::keys::KeyRefused;
 use super::members::MemberEvent;
 use super::revocations::{Revocation, RevocationRefused};
@@ -28,6 +29,8 @@ pub struct Applied {
     pub channel_changes: Vec<ChannelChange>,
     /// Changes of the members under rules, in order.
     pub member_events: Vec<MemberEvent>,
+    /// Events about inboxes, in order.
+    pub inbox_events: Vec<InboxEvent>,
 }
 
 /// Session that an entry ended, with the state from which its connections can be listed.
@@ -114,6 +117,8 @@ pub enum Outcome {
     StoreWritten(bool),
     /// Of a [`super::WebhookCommand::Resume`].
     WebhooksResumed,
+    /// Of a `ReportInboxes`.
+    InboxesReported,
 }
 
 /// Outcomes of a batch that was applied, now or on the arrival of its first copy.

@@ -109,6 +109,15 @@ pub(super) struct PackedConnection<'a> {
     pub(super) claim: Option<Per>,
 }
 
+/// Names of a connection in UTF-8. Checking that would take longer than a comparison.
+#[derive(Debug, Clone, Copy)]
+pub struct ConnectionNames<'a> {
+    /// Stored user id.
+    pub user: &'a [u8],
+    /// Device; may be empty.
+    pub device: &'a [u8],
+}
+
 #[derive(Debug, Clone, Copy)]
 enum Device<'a> {
     Known(&'a Arc<str>),
@@ -199,9 +208,19 @@ impl<'a> PackedConnection<'a> {
 
     /// Bytes of the user id alone, which are enough for comparisons.
     pub(super) fn user_bytes(bytes: &'a [u8]) -> &'a [u8] {
+        RecordReader(&bytes[1..]).text_bytes()
+    }
+
+    /// Bytes of the user id and of the device, which are enough for a search.
+    #[inline]
+    pub(super) fn names(bytes: &'a [u8], devices: &'a Interner) -> ConnectionNames<'a> {
         let mut rest = RecordReader(&bytes[1..]);
-        let length = rest.varint() as usize;
-        rest.take(length)
+        let user = rest.text_bytes();
+        let device = match rest.byte() {
+            OWN_TEXT => rest.text_bytes(),
+            code => devices.text(code).as_bytes(),
+        };
+        ConnectionNames { user, device }
     }
 
     /// Device; empty if unknown.
@@ -340,8 +359,13 @@ impl<'a> RecordReader<'a> {
     }
 
     fn text(&mut self) -> &'a str {
+        text(self.text_bytes())
+    }
+
+    #[inline]
+    fn text_bytes(&mut self) -> &'a [u8] {
         let length = self.varint() as usize;
-        text(self.take(length))
+        self.take(length)
     }
 }
 

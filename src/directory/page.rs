@@ -127,15 +127,23 @@ impl Page {
         &'a self,
         devices: &'a Interner,
     ) -> impl Iterator<Item = (ConnectionId, PackedConnection<'a>)> {
+        self.records()
+            .map(|(id, record)| (id, PackedConnection::read(record, self.base, devices)))
+    }
+
+    /// Bytes of all connections of the page, in order.
+    pub(super) fn records(&self) -> impl Iterator<Item = (ConnectionId, &[u8])> {
+        let (ends, _) = self.bytes[self.end_field(0)..].as_chunks::<END_BYTES>();
         let mut left = self.present;
-        (0..self.len()).map(move |rank| {
+        let mut start = 0;
+        ends.iter().map(move |end| {
             // Each record belongs to the lowest bit that is still set.
             let low = left.trailing_zeros() as u8;
             left &= left - 1;
-            (
-                self.key.id(low),
-                PackedConnection::read(self.record(rank), self.base, devices),
-            )
+
+            let end = decode_end(end);
+            let record = &self.bytes[std::mem::replace(&mut start, end)..end];
+            (self.key.id(low), record)
         })
     }
 
@@ -203,8 +211,7 @@ impl Page {
 
     fn end(&self, rank: usize) -> usize {
         let field = self.end_field(rank);
-        let bytes = &self.bytes[field..field + END_BYTES];
-        u32::from_le_bytes([bytes[0], bytes[1], bytes[2], 0]) as usize
+        decode_end(&self.bytes[field..field + END_BYTES])
     }
 
     /// Position of the end offset of a record.
@@ -224,6 +231,11 @@ impl Page {
             self.bytes[field..field + END_BYTES].copy_from_slice(&encode_end(end));
         }
     }
+}
+
+#[inline]
+fn decode_end(bytes: &[u8]) -> usize {
+    u32::from_le_bytes([bytes[0], bytes[1], bytes[2], 0]) as usize
 }
 
 fn encode_end(end: usize) -> [u8; END_BYTES] {

@@ -13,7 +13,7 @@ use imbl::{OrdMap, Vector};
 use super::ids::{ConnectionId, Epoch, Serial};
 use super::interner::Interner;
 use super::outcome::Connection;
-use super::packed::{ConnectionRef, PackedConnection};
+use super::packed::{ConnectionNames, ConnectionRef, PackedConnection};
 use super::page::{PAGE_BITS, Page, PageKey, low_of};
 
 /// Position of a connection: the number of its page, and its index within the page. It stays the
@@ -172,20 +172,36 @@ impl Pages {
         epoch: Epoch,
         after: Option<Serial>,
     ) -> impl Iterator<Item = (ConnectionId, PackedConnection<'_>)> {
-        let from = after.map_or(Some(0), |serial| serial.checked_add(1));
+        self.pages_from(epoch, after)
+            .flat_map(|page| page.iter(&self.devices))
+            .skip_while(move |(id, _)| Some(id.serial) <= after)
+    }
+
+    /// Like [`Self::scan`], with only the names of each connection.
+    pub(super) fn scan_names(
+        &self,
+        epoch: Epoch,
+        after: Option<Serial>,
+    ) -> impl Iterator<Item = (ConnectionId, ConnectionNames<'_>)> {
+        self.pages_from(epoch, after)
+            .flat_map(Page::records)
+            .skip_while(move |(id, _)| Some(id.serial) <= after)
+            .map(|(id, record)| (id, PackedConnection::names(record, &self.devices)))
+    }
+
+    /// Pages of a session, from the first one that may have a serial above `after`.
+    fn pages_from(&self, epoch: Epoch, after: Option<Serial>) -> impl Iterator<Item = &Page> {
         let start = PageKey::of(ConnectionId {
             epoch,
-            serial: from.unwrap_or(Serial::MAX),
+            serial: after.map_or(0, |serial| serial.saturating_add(1)),
         });
         let end = PageKey {
             epoch,
             number: u64::MAX,
         };
 
-        self.numbers
-            .range(start..=end)
-            .flat_map(|(_, number)| self.numbered(*number).iter(&self.devices))
-            .skip_while(move |(id, _)| from.is_none_or(|from| id.serial < from))
+        let numbers = self.numbers.range(start..=end);
+        numbers.map(|(_, number)| self.numbered(*number))
     }
 
     /// All connections in memory, ordered by id.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::command::{Ban, Reason, Release};
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
-use super::in_place::{self, ConnectionVisitor};
+use super::in_place::{self, ConnectionVisitor, Skipped, Wanted};
 use super::outcome::{Connection, DrainMark, Event, OpOutcome, Session};
 use super::ownership::ids_of;
 use super::packed::PackedConnection;
@@ -133,9 +133,19 @@ impl Directory {
 
     /// Whether a user has a live connection; cheaper than [`Self::connections_of`].
     pub fn is_online(&self, user: &str) -> bool {
+        self.count_of(user) > 0
+    }
+
+    /// Number of a user's live connections. This visits none of those of a user who has many.
+    pub fn count_of(&self, user: &str) -> usize {
         self.users
             .get(hash_of(user), user, &self.pages)
-            .is_some_and(|held| self.count_live(&held) > 0)
+            .map_or(0, |held| self.count_live(&held))
+    }
+
+    /// Visits the id, grant and device of each connection of a user, also in ended sessions.
+    pub fn grants_of(&self, user: &str, visit: impl FnMut(ConnectionId, Revision, Arc<str>)) {
+        in_place::visit_grants(&self.users, &self.pages, user, visit);
     }
 
     /// A live connection.
@@ -268,6 +278,15 @@ impl Directory {
         topics.take_while(move |of| of.topic.starts_with(prefix))
     }
 
+    /// At most `limit` topics in the app of `prefix` that begin with it: those with subscribers in
+    /// the most live sessions first, and then by name.
+    pub fn widest_topics(&self, prefix: &str, limit: usize) -> Vec<Arc<str>> {
+        let are_all_live = self.ended.is_empty();
+        let is_live = |epoch| are_all_live || self.sessions.contains_key(&epoch);
+        let most = self.topics.epochs().count();
+        self.topics.widest(prefix, limit, most, is_live)
+    }
+
     /// Number of topics. While [`Self::ended_sessions`] is not empty, this includes topics whose
     /// only sessions are waiting to be reclaimed; otherwise it is exact.
     pub fn topic_count(&self) -> u64 {
@@ -277,7 +296,7 @@ impl Directory {
     /// Epochs of the live sessions that have subscribers of a topic, in order.
     pub fn sessions_of(&self, topic: &str) -> Vec<Epoch> {
         self.topics
-            .sessions(&topic.into())
+            .sessions(topic)
             .filter(|epoch| self.sessions.contains_key(epoch))
             .collect()
     }
@@ -318,6 +337,24 @@ impl Directory {
                 let after = after.filter(|id| id.epoch == *epoch);
                 self.scan_session(*epoch, after)
             })
+    }
+
+    /// Passes the live connections after `after` up to the first wanted one, `budget` at most.
+    pub fn seek(
+        &self,
+        after: Option<ConnectionId>,
+        budget: usize,
+        is_wanted: &Wanted<'_>,
+    ) -> Skipped {
+        let start = after.map_or(Bound::Unbounded, |id| Bound::Included(id.epoch));
+        let live = self.sessions.range((start, Bound::Unbounded));
+        in_place::seek(
+            &self.pages,
+            live.map(|(epoch, _)| *epoch),
+            after,
+            budget,
+            is_wanted,
+        )
     }
 
     /// Connections of one live session ordered by id, starting after `after`.

@@ -7,15 +7,19 @@
 
 use std::sync::Arc;
 
+use super::apps::counts::AppCounts;
 use super::command::Reason;
 use super::ids::{Epoch, Revision};
 use super::members::presence::Members;
 use super::members::table::MemberTable;
 use super::outcome::Applied;
+use super::pages::Pages;
 use super::rules::index::RuleChange;
 use super::state::Directory;
 use super::store_log::StoreProgress;
 use super::streams::StoreChoice;
+use super::topic_map::TopicMap;
+use super::users::UserIndex;
 
 /// Distance by which a new cluster begins above a known revision of the old one. At 25,000 entries
 /// per second the old cluster takes sixteen months for it.
@@ -62,12 +66,14 @@ impl Directory {
             self.end_session(epoch, Reason::Expired, true, &mut Applied::default());
         }
 
-        let ended: Vec<Epoch> = self.ended_sessions().map(|ended| ended.epoch).collect();
-        for epoch in ended {
-            self.release_claims(epoch);
-            // All sessions have ended, so no waiting connection is granted.
-            self.reclaim(epoch, u32::MAX, &mut Vec::new());
-        }
+        // No session is live, so all connections and topics go at once.
+        self.ended.clear();
+        self.contests.clear();
+        self.involved.clear();
+        self.pages = Pages::default();
+        self.users = UserIndex::default();
+        self.topics = TopicMap::default();
+        self.app_counts = AppCounts::default();
 
         self.pause_webhooks();
         self.unassign_store();

@@ -39,7 +39,7 @@ use super::audit::AuditRecord;
 use super::bans::BanEntry;
 use super::command::{
     FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_8, FORMAT_9, FORMAT_11, FORMAT_12, FORMAT_14,
-    FORMAT_15, Reason,
+    FORMAT_15, FORMAT_16, Reason,
 };
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::keys::{ApiKey, KeyHash};
@@ -60,7 +60,7 @@ pub(super) const MAGIC: &[u8; 8] = b"SWBDSNAP";
 
 /// Newest format. A state that does not need this format is written in an older one, which earlier
 /// releases read.
-pub(super) const FORMAT: u32 = FORMAT_15 as u32;
+pub(super) const FORMAT: u32 = FORMAT_16 as u32;
 
 /// Oldest readable format.
 const FORMAT_OLDEST: u32 = FORMAT_3 as u32;
@@ -256,6 +256,7 @@ impl Record<'_> {
             Self::FirstKeys(_) | Self::Key(_) | Self::Audit { .. } => FORMAT_5,
             Self::App { .. } | Self::Membership { .. } => FORMAT_6,
             Self::Outbox { .. } | Self::Receiver { .. } | Self::Waiting { .. } => FORMAT_8,
+            Self::Rules(of_app) if of_app.report_delays().next().is_some() => FORMAT_16,
             Self::Store(_) | Self::Rules(_) | Self::BeforeApps => FORMAT_9,
             Self::Attachment(_) => FORMAT_11,
             Self::Member(_) => FORMAT_12,

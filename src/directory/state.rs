@@ -196,6 +196,7 @@ impl Directory {
                     Outcome::StoreWritten(self.write_store(*write, self.revision))
                 }
                 Command::Webhook(command) => self.change_webhooks(command),
+                Command::ReportInboxes(reports) => self.report_inboxes(reports, &mut applied),
                 Command::Rule(command) => Outcome::Rule(self.change_rules(command)),
                 Command::Member(command) => Outcome::Rule(self.change_members(command)),
                 Command::Attachment(command) => {

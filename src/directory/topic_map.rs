@@ -3,14 +3,16 @@
 //! The search for the topics of an ended session costs about 3 ms for each million connections with
 //! topics.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use imbl::OrdMap;
 
 use super::ids::Epoch;
 use super::name_set::{NameSet, NameUse, Pair, count_below};
-use super::scope::app_of;
+use super::scope::{app_of, lower_bound};
 
 /// Topic with the live sessions that have subscribers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -195,7 +197,7 @@ impl TopicMap {
     }
 
     /// Epochs of the sessions of a topic, in order.
-    pub fn sessions(&self, topic: &Arc<str>) -> impl Iterator<Item = Epoch> {
+    pub fn sessions(&self, topic: &str) -> impl Iterator<Item = Epoch> {
         let pairs = self.by_topic.from(Pair::new(topic, 0));
         pairs
             .take_while(|pair| pair.bytes == topic.as_bytes())
@@ -253,6 +255,46 @@ impl TopicMap {
                 sessions: sessions.map(|pair| pair.number).collect(),
             })
         })
+    }
+
+    /// At most `limit` topics in the app of `prefix` that begin with it: those with the most shown
+    /// sessions first, and then by name. The search ends when all have `most` sessions.
+    pub(super) fn widest(
+        &self,
+        prefix: &str,
+        limit: usize,
+        most: usize,
+        is_shown: impl Fn(Epoch) -> bool,
+    ) -> Vec<Arc<str>> {
+        let of_app = lower_bound(app_of(prefix));
+        let first = prefix.max(&of_app);
+
+        // The top of the heap is the last of the list. A later name needs more sessions to enter.
+        let mut heap = BinaryHeap::with_capacity(limit + 1);
+        let mut to_beat = 0;
+        self.by_topic.visit_repeated(first, prefix, |topic| {
+            let sessions = self.sessions(topic).filter(|epoch| is_shown(*epoch));
+            let count = sessions.count();
+            if count > to_beat {
+                heap.push((Reverse(count), topic));
+            }
+
+            if heap.len() > limit {
+                heap.pop();
+            }
+            if heap.len() == limit {
+                to_beat = heap.peek().map_or(most, |(Reverse(fewest), _)| *fewest);
+            }
+
+            if to_beat < most {
+                ControlFlow::Continue(to_beat)
+            } else {
+                ControlFlow::Break(())
+            }
+        });
+
+        let sorted = heap.into_sorted_vec().into_iter();
+        sorted.map(|(_, name)| name.into()).collect()
     }
 
     /// Pairs ordered by topic and then by session, starting with this topic.
@@ -314,23 +356,25 @@ impl TopicMap {
     pub(super) fn check(&self) -> Result<(), String> {
         self.by_topic.check()?;
 
-        let topics = self.grouped("", |_| true).count();
-        if topics as u64 != self.count {
+        let mut topics = 0;
+        let mut previous = None;
+        let mut counts = BTreeMap::new();
+        for pair in self.pairs_from("") {
+            topics += u64::from(previous.replace(pair.bytes) != Some(pair.bytes));
+            *counts.entry(pair.number).or_default() += 1;
+        }
+        if topics != self.count {
             return Err(format!(
                 "there are {topics} topics, and {} are counted",
                 self.count
             ));
         }
 
-        let mut counts = BTreeMap::new();
-        for (topic, epoch) in self.iter() {
-            *counts.entry(epoch).or_default() += 1;
-
-            let floor = self
-                .by_session
-                .get(&epoch)
-                .and_then(|of| of.floor.as_deref());
-            if Some(topic) < floor {
+        for (epoch, of_session) in &self.by_session {
+            if let Some(floor) = of_session.floor.as_deref()
+                && let Some(topic) = self.by_topic.with_number(Pair::new("", *epoch)).next()
+                && topic < floor
+            {
                 return Err(format!("the search of session {epoch} would miss {topic}"));
             }
         }
@@ -445,6 +489,40 @@ mod tests {
                     .eq(expected.map(|pair| pair.0))
             );
             map.check().unwrap();
+        }
+    }
+
+    #[test]
+    fn the_widest_topics_are_those_of_a_sorted_list() {
+        let mut rng = fastrand::Rng::with_seed(2);
+        let mut map = TopicMap::default();
+        for round in 0..12 {
+            for _ in 0..1500 {
+                let app = [None, Some("shop"), Some("shop2")][rng.usize(..3)];
+                let topic = stored(app, &format!("t{:-<40}", rng.u16(..300)));
+                // The map grows in two rounds, and shrinks in the next two.
+                if rng.u8(..100) < [90, 90, 10, 0][round % 4] {
+                    map.insert(&topic, rng.u64(1..=5));
+                } else {
+                    map.remove(&topic, rng.u64(1..=5));
+                }
+            }
+            assert_widest_are_sorted(&map);
+        }
+    }
+
+    fn assert_widest_are_sorted(map: &TopicMap) {
+        let is_shown = |epoch| epoch != 3;
+        for prefix in ["", "t1", "x", &crate::scope::scoped("shop", "")] {
+            let mut all = Vec::from_iter(map.grouped("", is_shown));
+            all.retain(|of| crate::scope::has_prefix(&of.topic, prefix));
+            all.sort_by_key(|of| Reverse(of.sessions.len()));
+
+            for limit in [1, 7, 100, 1000] {
+                let first = all.iter().take(limit).map(|of| Arc::clone(&of.topic));
+                let widest = map.widest(prefix, limit, 4, is_shown);
+                assert_eq!(widest, Vec::from_iter(first), "{prefix:?}, {limit}");
+            }
         }
     }
 

@@ -1,7 +1,6 @@
 //! Index from users to the positions of their connections, without the names. The index is derived
 //! from the connections, so snapshots do not contain it, and no output depends on its order.
 
-use std::collections::BTreeMap;
 use std::hash::Hasher;
 use std::sync::Arc;
 
@@ -284,30 +283,18 @@ impl UserIndex {
     /// Checks that each slot is in its shard, unique, and points to a connection of its user, and
     /// that the counts match.
     pub(super) fn check(&self, pages: &Pages) -> Result<(), String> {
-        let mut users: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut users = self.many.len();
         let mut slots = 0;
         let mut in_many = 0;
         let mut markers = 0;
         let rows = self.rows.iter().flatten();
         for shard in rows.flat_map(|row| row.iter().flatten()) {
             slots += shard.len();
-            if !shard.is_sorted() {
-                return Err(format!("a shard of the index is not in order: {shard:?}"));
-            }
-            for slot in &**shard {
-                let Some(location) = slot.location() else {
-                    markers += 1;
-                    continue;
-                };
-                let user = pages.at(location).user;
-                let hash = hash_of(user);
-                let expected = Slot::at(hash, location);
-                let copies = self.shard(hash).iter().filter(|other| **other == expected);
-                if copies.count() != 1 {
-                    return Err(format!("the index holds {slot:?}, which belongs to {user}"));
-                }
-                *users.entry(user).or_insert(0) += 1;
-            }
+            markers += shard
+                .iter()
+                .filter(|slot| slot.location().is_none())
+                .count();
+            users += self.check_shard(shard, pages)?;
         }
 
         for (user, many) in &self.many {
@@ -325,21 +312,52 @@ impl UserIndex {
             {
                 return Err(format!("the index holds {many:?} for {user}"));
             }
-            if users.insert(user, 0).is_some() {
-                return Err(format!("{user} is in the index twice"));
-            }
         }
 
-        let counts = (users.len(), slots, in_many, markers);
-        if counts != (self.count, self.slots, self.in_many, self.many.len())
-            || users.values().any(|few| *few > FEW)
-        {
+        let counts = (users, slots, in_many, markers);
+        if counts != (self.count, self.slots, self.in_many, self.many.len()) {
             return Err(format!(
                 "the index holds {counts:?}, counted as {:?}",
                 (self.count, self.slots, self.in_many)
             ));
         }
         Ok(())
+    }
+
+    /// Checks the slots of one shard, and returns the number of users with slots of connections.
+    fn check_shard(&self, shard: &[Slot], pages: &Pages) -> Result<usize, String> {
+        // Only the markers of users with the same tag are equal.
+        if !shard.is_sorted_by(|one, next| one < next || (one == next && one.location().is_none()))
+        {
+            return Err(format!("a shard of the index is not in order: {shard:?}"));
+        }
+
+        let mut users = 0;
+        let mut names = Vec::new();
+        // All slots of a user have the same tag.
+        for same_tag in shard.chunk_by(|one, next| one.0 & Slot::TAG == next.0 & Slot::TAG) {
+            names.clear();
+            for slot in same_tag {
+                let Some(location) = slot.location() else {
+                    continue;
+                };
+                let user = pages.at(location).user;
+                let hash = hash_of(user);
+                if *slot != Slot::at(hash, location) || !std::ptr::eq(self.shard(hash), shard) {
+                    return Err(format!("the index holds {slot:?}, which belongs to {user}"));
+                }
+                names.push(user);
+            }
+
+            names.sort_unstable();
+            for of_user in names.chunk_by(|one, next| one == next) {
+                if of_user.len() > FEW || self.many.contains_key(of_user[0]) {
+                    return Err(format!("{} has too many slots in the index", of_user[0]));
+                }
+                users += 1;
+            }
+        }
+        Ok(users)
     }
 
     fn shard(&self, hash: u64) -> &[Slot] {

@@ -193,6 +193,10 @@ impl DirectoryBackend for GatewayBackend {
                 return Some(vec![None; users.len()]);
             };
 
+            if let Some(node) = self.peers.replica.watched_node() {
+                return node.last_seen(users, revision, wait).await;
+            }
+
             let mut seen = Vec::with_capacity(users.len());
             for chunk in users.chunks(USERS_PER_REQUEST) {
                 let request = DirectoryRequest::LastSeen {

@@ -241,7 +241,7 @@ async fn is_expected(driver: &Driver, client: &FormerClient) -> bool {
     }
 
     // A drained client that has closed its socket may have started over, unless it is offline.
-    handle.is_drained() && matches!(driver.replica().count_of(&client.user).await, Ok(0))
+    handle.is_drained() && matches!(driver.replica().find_count(&client.user).await, Ok(0))
 }
 
 /// Waits until no session stream remains, and logs when the streams have nowhere to go.

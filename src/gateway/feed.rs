@@ -12,6 +12,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use switchboard_api::nodes::{NodeApi, NodeClients};
 use switchboard_api::{Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, marks};
+use switchboard_deadline::Deadline;
 use switchboard_directory::limits::DEFAULT_APP;
 use switchboard_directory::{Revision, scope};
 use switchboard_peer::Directory;
@@ -19,8 +20,6 @@ use switchboard_runtime::net::FileShare;
 use switchboard_runtime::net::http::{Response, ResponseStream};
 use switchboard_runtime::random;
 use switchboard_wire::http::HistoryBody;
-use switchboard_wire::peer::Answer;
-use switchboard_wire::request::DirectoryRequest;
 
 /// Longest wait for the start of a feed. The node may first have to confirm its state.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,9 +29,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node sends a mark at least every 5 s. Twice that time without data ends the feed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Longest wait for the list of nodes.
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Largest error body that is read, in bytes.
 const ERROR_BYTES: usize = 4 << 10;
@@ -94,13 +90,9 @@ async fn first_answer<T, F>(
 where
     F: Future<Output = Result<T, FeedError>>,
 {
-    let mut members = match directory
-        .ask(DirectoryRequest::Cluster, MEMBERS_TIMEOUT)
-        .await
-    {
-        Ok(Answer::Cluster(cluster)) => cluster.members,
-        _ => Vec::new(),
-    };
+    let members = http.members(directory).await;
+    let mut members = members
+        .map_err(|failure| unavailable(format!("no directory node can be reached: {failure}")))?;
     if !members.is_empty() {
         let first = usize::try_from(random::below(members.len() as u64)).unwrap_or(0);
         members.rotate_left(first);
@@ -131,17 +123,21 @@ fn unavailable(why: impl Display) -> FeedError {
 }
 
 async fn get(
-    NodeApi { url, http }: &NodeApi,
+    NodeApi { url, http, reads }: &NodeApi,
     path: &str,
     within: Duration,
 ) -> Result<ForwardedResponse, FeedError> {
+    let deadline = Deadline::after(within);
+    let turn = deadline.limit(reads.acquire()).await;
+    let _turn = turn.map_err(|_| unavailable("too many reads wait for it"))?;
+
     let answer = http
         .request(
             Method::GET,
             &format!("{url}{path}"),
             HeaderMap::new(),
             Bytes::new(),
-            within,
+            deadline.left(),
         )
         .await;
 
@@ -194,7 +190,9 @@ async fn history_at(api: NodeApi, user: &str, revision: Revision) -> Result<Hist
 }
 
 async fn open_at(
-    NodeApi { url: node, http }: NodeApi,
+    NodeApi {
+        url: node, http, ..
+    }: NodeApi,
     request: &FeedRequest,
 ) -> Result<Feed, FeedError> {
     let url = format!("{node}/v1/watch{}", query(request));

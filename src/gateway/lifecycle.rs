@@ -376,7 +376,9 @@ pub(crate) fn backend(
         name,
         directory.routes().clone(),
     );
-    let to_callers = Client::to_callers(Arc::clone(&driver.peers.settings.api.destinations));
+    let own_node = driver.peers.settings.own_node.as_ref();
+    let to_callers = Client::to_callers(Arc::clone(&driver.peers.settings.api.destinations))
+        .decrypting(own_node.and_then(|node| node.secrets.clone()));
     let process = telemetry::process_name("gateway", &driver.peers.settings.id);
     let router = Router::new(
         Arc::clone(&driver.peers.replica),
@@ -448,6 +450,7 @@ impl Parts {
             metrics.clone(),
             settings.replica,
             directory.clone(),
+            settings.own_node.clone(),
         ));
 
         let destinations = &settings.api.destinations;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -243,8 +244,8 @@ impl GatewayMetrics {
             _ => {}
         }
         match result {
-            "address_full" | "gateway_full" => self.refused(result),
-            "overloaded" => self.refused("not_registered"),
+            "address_full" | "gateway_full" => self.refused(result, None),
+            "overloaded" => self.refused("not_registered", None),
             // The others have a more exact reason, or are the client's own choice.
             _ => {}
         }
@@ -260,13 +261,13 @@ impl GatewayMetrics {
     }
 
     /// Notes the reason for which a new client is refused.
-    pub(super) fn refused(&self, reason: &'static str) {
-        self.0.refusals.note_refusal(self.gateway(), reason);
+    pub(super) fn refused(&self, reason: &'static str, from: Option<IpAddr>) {
+        self.0.refusals.note_refusal(self.gateway(), reason, from);
     }
 
     /// Counts the refused credentials of a new client.
-    pub(super) fn not_admitted(&self, reason: &'static str) {
-        self.refused(reason);
+    pub(super) fn not_admitted(&self, reason: &'static str, from: Option<IpAddr>) {
+        self.refused(reason, from);
         self.auth_failed(reason);
     }
 
@@ -338,6 +339,13 @@ impl GatewayMetrics {
     /// Counts messages that a client gets from the store.
     pub(super) fn recovered(&self, messages: usize) {
         self.0.recovered.increment(messages as u64);
+    }
+
+    /// Counts a confirmation that has found no room.
+    pub(super) fn confirmation_dropped(&self) {
+        let process = Arc::clone(&self.0.process);
+        counter!("switchboard_gateway_dropped_confirmations_total", "process" => process)
+            .increment(1);
     }
 
     /// Counts a gap that a client is told of.

@@ -141,11 +141,17 @@ impl Readiness {
 
     /// Reason why this gateway can't answer requests now; `None` if it can reach a directory node.
     pub(super) fn unreachable(&self) -> Option<String> {
-        let trouble = self.directory().trouble();
-        let sentence = trouble.sentence().filter(|_| trouble.is_everywhere())?;
+        let is_everywhere = self.directory().trouble().is_everywhere();
+        let sentence = is_everywhere.then(|| self.trouble())??;
         Some(format!(
             "{sentence}; start the nodes, or correct --directory or --cluster of this gateway"
         ))
+    }
+
+    /// Sentence about the directory nodes that can't be reached, with their addresses.
+    fn trouble(&self) -> Option<String> {
+        let sentence = self.directory().trouble().sentence()?;
+        Some(self.directory().routes().with_addresses(sentence))
     }
 
     fn cause(&self) -> String {
@@ -186,11 +192,7 @@ impl Readiness {
             }
         };
 
-        let reached = self
-            .directory()
-            .trouble()
-            .sentence()
-            .map(|sentence| format!(" ({sentence})"));
+        let reached = self.trouble().map(|sentence| format!(" ({sentence})"));
         format!("{why}{}; {fix}", reached.unwrap_or_default())
     }
 }

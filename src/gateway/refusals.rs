@@ -1,7 +1,9 @@
 //! Tally of the clients that a gateway has refused and welcomed lately, for the diagnosis and the
-//! log. The name in a refused token proves nothing, so the tally has only reasons.
+//! log. The name in a refused token proves nothing, so the tally has only reasons and
+//! addresses.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use switchboard_runtime::clock::millis;
@@ -48,7 +50,22 @@ impl RecentCount {
 struct Series {
     count: RecentCount,
     latest: Instant,
+    /// Latest distinct addresses, each with the slot of its latest refusal.
+    addresses: Vec<(IpAddr, u64)>,
     lines: LogThrottle,
+}
+
+impl Series {
+    fn note_address(&mut self, address: IpAddr, slot: u64) {
+        self.addresses.retain(|(other, _)| *other != address);
+        self.addresses.insert(0, (address, slot));
+        self.addresses.truncate(RefusedClients::ADDRESSES_MAX);
+    }
+
+    fn recent_addresses(&self, slot: u64) -> usize {
+        let is_recent = |(_, number): &&(IpAddr, u64)| number + SLOTS as u64 > slot;
+        self.addresses.iter().filter(is_recent).count()
+    }
 }
 
 /// Refused and welcomed clients.
@@ -79,16 +96,20 @@ impl RefusalTally {
     }
 
     /// Counts a refusal, and logs one for each reason and minute.
-    pub(crate) fn note_refusal(&self, gateway: &str, reason: &'static str) {
+    pub(crate) fn note_refusal(&self, gateway: &str, reason: &'static str, from: Option<IpAddr>) {
         let slot = self.slot();
         let mut all = self.refused.lock();
         let series = all.entry(reason).or_insert_with(|| Series {
             count: RecentCount::default(),
             latest: Instant::now(),
+            addresses: Vec::new(),
             lines: LogThrottle::default(),
         });
         series.count.add(slot);
         series.latest = Instant::now();
+        if let Some(address) = from {
+            series.note_address(address, slot);
+        }
         if !series.lines.is_due() {
             return;
         }
@@ -120,6 +141,7 @@ impl RefusalTally {
                 reason: (*reason).to_owned(),
                 count: series.count.sum(slot),
                 age_ms: millis(series.latest.elapsed()),
+                addresses: series.recent_addresses(slot),
             })
             .collect()
     }
@@ -136,10 +158,11 @@ mod tests {
         let tally = RefusalTally::default();
         for _ in 0..300 {
             advance(Duration::from_secs(1)).await;
-            tally.note_refusal("gw", "signature");
+            tally.note_refusal("gw", "signature", Some([10, 0, 0, 1].into()));
             tally.note_welcome();
         }
         assert_eq!((tally.refused()[0].count, tally.welcomed()), (51, 51));
+        assert_eq!(tally.refused()[0].addresses, 1);
 
         advance(Duration::from_secs(60)).await;
         let refused = tally.refused().remove(0);

@@ -10,8 +10,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_api::ApiLimits;
 use switchboard_api::pattern::Pattern;
+use switchboard_api::{ApiLimits, OwnNode};
 use switchboard_directory::limits::is_name;
 use switchboard_directory::{DrainPlan, Policy};
 use switchboard_peer::lease::LEASES;
@@ -104,8 +104,10 @@ pub struct Settings {
     pub tls: Option<Arc<PeerTls>>,
     /// Engine of the message store, `--message-store`.
     pub message_store: StoreEngine,
-    /// Progress of a directory node that starts in the same process, as a sentence. The gateway is
-    /// not ready before the sender is dropped.
+    /// Directory node in the same process. The gateway reads its state.
+    pub own_node: Option<OwnNode>,
+    /// Progress of that node while it starts, as a sentence. The gateway is not ready before the
+    /// sender is dropped.
     pub node_progress: Option<watch::Receiver<String>>,
     /// Check of that node. The gateway is not ready while the check names an obstacle.
     pub node_check: Option<NodeCheck>,
@@ -326,6 +328,7 @@ impl Default for Settings {
             api: ApiLimits::default(),
             tls: None,
             message_store: StoreEngine::default(),
+            own_node: None,
             node_progress: None,
             node_check: None,
             compares_token_secrets: false,

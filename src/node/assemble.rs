@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_api as api;
+use switchboard_api::OwnNode;
 use switchboard_api::nodes::NodeClients;
 use switchboard_api::pusher::webhooks::WebhookPoster;
 use switchboard_api::telemetry;
@@ -38,6 +39,7 @@ use crate::changes::expiry::ChangeExpiry;
 use crate::changes::files::SegmentFiles;
 use crate::changes::hub::WatchHub;
 use crate::feed::Feeds;
+use crate::inbox_reports::InboxReports;
 use crate::leases::crash_detection::{CrashDetector, Suspects};
 use crate::leases::expiry::Expiry;
 use crate::leases::release_callbacks::ReleaseCallbacks;
@@ -142,6 +144,7 @@ impl Components {
         // Raft spawns its tasks on the runtime that starts it.
         let start = Raft::start(raft_settings, machine, Arc::new(connector));
         let raft = threads.spawn(start).await.map_err(io::Error::other)??;
+        raft.run_reads_here();
         let recorded = settings.retention.record(&settings.data_dir);
         recorded.map_err(StartError::Retention)?;
 
@@ -171,7 +174,14 @@ impl Components {
             Arc::clone(&view) as _,
             others.clone(),
         );
-        let readiness = Readiness::new(raft.clone(), view, Arc::clone(&hub), advertised.peer);
+        let routes = others.routes().clone();
+        let readiness = Readiness::new(
+            raft.clone(),
+            view,
+            Arc::clone(&hub),
+            routes,
+            advertised.peer,
+        );
 
         let parts = Self {
             engine,
@@ -216,13 +226,14 @@ impl Components {
 
     /// Starts all tasks of the node. The listeners end on `stop`, all others when the set is
     /// dropped. Only the listeners, the store, the gauges and the watchdog run during a load.
+    /// Also returns the node as a gateway in this process reaches it.
     pub(super) fn run(
         self,
         queues: QueueReceivers,
         api: Listener,
         peer: Listener,
         stop: &CancellationToken,
-    ) -> JoinSet<()> {
+    ) -> (JoinSet<()>, OwnNode) {
         let raft = || self.raft.clone();
         let state = || Arc::clone(&self.state);
         let process = || Arc::clone(&self.process);
@@ -242,14 +253,17 @@ impl Components {
             self.leases.clone(),
         );
 
+        let store = Arc::new(self.store(&view));
         let backend = Arc::new(self.backend(
             requests.clone(),
             Arc::clone(&view),
             Arc::clone(&hashes),
             feeds,
+            Arc::clone(&store),
         ));
         let app_webhooks = self.app_webhooks(Arc::clone(&backend));
         let backups = self.scheduled_backups(&backend.backups);
+        let for_gateway = self.for_gateway(Arc::clone(&backend));
         let (router, _) = api::routers(backend, self.settings.api.clone(), &[]);
         let limits = self.settings.api.listener(&self.process);
 
@@ -312,8 +326,7 @@ impl Components {
         tasks.spawn(sealing);
         tasks.spawn(backups);
         tasks.spawn(self.app_upkeep().run());
-        tasks.spawn(self.store_upkeep().run());
-        tasks.spawn(self.redis_sweeps());
+        tasks.spawn(self.store_duties(store));
 
         tasks.spawn(self.readiness.clone().keep_probing());
         tasks.spawn(settle(Arc::clone(&self.hub)));
@@ -331,7 +344,17 @@ impl Components {
         tasks.spawn(listener.serve(peer, stop.clone()));
         let serve_api = http::serve(api, router, limits, stop.clone());
         tasks.spawn(after_short_load(raft(), serve_api));
-        tasks
+        (tasks, for_gateway)
+    }
+
+    fn for_gateway(&self, backend: Arc<NodeBackend>) -> OwnNode {
+        let watches = self.watches(&self.readiness.view);
+        OwnNode {
+            backend,
+            access_revision: Arc::clone(&self.state.access_revision),
+            secrets: self.settings.secrets.clone(),
+            watch: Arc::new(move |start| watches.open_inner(start)),
+        }
     }
 
     /// Task that keeps the embedded store up to the log.
@@ -443,6 +466,23 @@ impl Components {
             leases: self.leases.clone(),
             proposals: self.proposals.clone(),
             preset_rule: self.settings.preset_rule.clone(),
+        }
+    }
+
+    /// Duties of the leader for the message store.
+    fn store_duties(&self, store: Arc<SelectedStore>) -> impl Future<Output = ()> + use<> {
+        let upkeep = self.store_upkeep();
+        let sweeps = self.redis_sweeps();
+        let reports = InboxReports {
+            raft: self.raft.clone(),
+            state: Arc::clone(&self.state),
+            proposals: self.proposals.clone(),
+            store,
+            process: Arc::clone(&self.process),
+        };
+
+        async move {
+            tokio::join!(biased; upkeep.run(), sweeps, reports.run());
         }
     }
 
@@ -558,6 +598,7 @@ impl Components {
         view: Arc<NodeView>,
         hashes: Arc<StateHasher>,
         feeds: Arc<Feeds>,
+        store: Arc<SelectedStore>,
     ) -> NodeBackend {
         let Identity {
             cluster,
@@ -568,7 +609,6 @@ impl Components {
         let links = Links::new(cluster, name, self.others.routes().clone());
         let queries = QueryLinks::for_queries(cluster, name, self.others.routes().clone());
         let process = Arc::clone(&self.process);
-        let store = Arc::new(self.store(&view));
 
         NodeBackend {
             feeds,

@@ -43,6 +43,7 @@ pub mod fuzz;
 mod gauges;
 #[cfg(test)]
 mod golden;
+mod inbox_reports;
 mod leases;
 mod links;
 mod log;
@@ -89,7 +90,7 @@ pub use raft::{LogEngine, stored_id};
 pub use readiness::Readiness;
 pub use retention::RetentionSettings;
 pub use settings::{Settings, StartError};
-pub use switchboard_api::{ApiLimits, Origin};
+pub use switchboard_api::{ApiLimits, Origin, OwnNode};
 pub use webhooks::WEBHOOK_DEAD_AFTER;
 
 use assemble::Components;
@@ -123,6 +124,8 @@ pub struct Node {
     pub peer: SocketAddr,
     /// Whether the node has seen the apps of its settings in the directory.
     pub has_apps: watch::Receiver<bool>,
+    /// Access for a gateway in the same process.
+    pub for_gateway: OwnNode,
     raft: Raft,
     readiness: Readiness,
     store: Arc<embedded::Host>,
@@ -176,11 +179,12 @@ impl Node {
         let store_failure = parts.store_failure.subscribe();
 
         let end = CancellationToken::new();
-        let tasks = parts.run(queues, api, peer, &end);
+        let (tasks, for_gateway) = parts.run(queues, api, peer, &end);
         Ok(Self {
             api: api_address,
             peer: peer_address,
             has_apps,
+            for_gateway,
             raft,
             readiness,
             store,

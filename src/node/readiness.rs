@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use switchboard_directory::KeyHash;
 use switchboard_peer::Cause;
+use switchboard_peer::links::Routes;
 use switchboard_push::view::View;
 use switchboard_raft::{Absentee, MemberRole, Raft, Role, Standing, Status};
 use switchboard_runtime::{clock, random};
@@ -32,6 +33,7 @@ pub struct Readiness {
     raft: Raft,
     pub(super) view: Arc<NodeView>,
     hub: Arc<WatchHub>,
+    routes: Routes,
     /// Advertised peer address of this node.
     address: String,
     /// Members that do not answer, each with its address and the cause. `None` if this node has not
@@ -46,12 +48,14 @@ impl Readiness {
         raft: Raft,
         view: Arc<NodeView>,
         hub: Arc<WatchHub>,
+        routes: Routes,
         address: String,
     ) -> Self {
         Self {
             raft,
             view,
             hub,
+            routes,
             address,
             absentees: Arc::default(),
             lacks_commits: Arc::default(),
@@ -63,6 +67,11 @@ impl Readiness {
     /// # Errors
     /// A sentence that says what the node waits for and what to do.
     pub fn check(&self) -> Result<(), String> {
+        self.check_parts()
+            .map_err(|why| self.routes.with_addresses(why))
+    }
+
+    fn check_parts(&self) -> Result<(), String> {
         let unfit = members::shut_out(&self.raft).or_else(|| self.stall());
         if let Some(why) = unfit.or_else(|| self.loading()) {
             return Err(why);

@@ -8,6 +8,7 @@ use switchboard_directory::Batch;
 use switchboard_runtime::net::attempts::{AttemptLimit, HeldBack};
 use switchboard_runtime::net::tls::{PeerName, PeerTls};
 use switchboard_runtime::random;
+use tokio::time::Instant;
 
 use super::apps::AppReplica;
 use super::clusters::{FollowedCluster, ReplacedCluster};
@@ -17,7 +18,7 @@ use super::member_rules::MemberRuleReplica;
 use super::revoked::RevokedTokens;
 use super::rules::RuleReplica;
 use super::trouble::{Cause, Trouble};
-use super::watch::WatchStream;
+use super::watch::{InnerWatch, WatchStream};
 use crate::links::{BrokenLink, PersistentLink, RequestLink, Routes};
 use switchboard_wire::frames::Reply;
 use switchboard_wire::peer::{
@@ -305,6 +306,7 @@ impl Directory {
         request: DirectoryRequest,
         may_be_sent: &mut bool,
     ) -> Result<Answer, Failure> {
+        let began = Instant::now();
         let (control, term, sent) = {
             let mut slot = self.control.lock().await;
             let (control, term) = self.open(&mut slot).await?;
@@ -347,6 +349,7 @@ impl Directory {
                     control.name()
                 );
                 self.trouble.note(address, Cause::Other(why));
+                self.routes().doubt(address, began);
                 self.leave_node(&control, None).await;
             }
             Err(Failure::NotLeader { leader }) => {
@@ -410,6 +413,17 @@ impl Directory {
         self.check_cluster(watch.node(), watch.cluster())
             .map_err(std::io::Error::other)?;
         self.trouble.reached(&node);
+        Ok(watch)
+    }
+
+    /// Follows a watch at a node in this process.
+    ///
+    /// # Errors
+    /// If that node belongs to a cluster that another one has replaced.
+    pub fn watch_inside(&self, watch: InnerWatch) -> std::io::Result<WatchStream> {
+        let watch = WatchStream::inside(watch, self.clone());
+        self.check_cluster(watch.node(), watch.cluster())
+            .map_err(std::io::Error::other)?;
         Ok(watch)
     }
 

@@ -25,4 +25,4 @@ pub use member_rules::MemberRuleReplica;
 pub use revoked::RevokedTokens;
 pub use rules::RuleReplica;
 pub use trouble::{Cause, Trouble};
-pub use watch::{WatchItem, WatchSender, WatchStream};
+pub use watch::{InnerWatch, WatchItem, WatchSender, WatchStream};

@@ -5,18 +5,21 @@
 //! bytes for 2 s. A missing echo alone proves nothing: the node may be waiting for an election.
 
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, join};
 use switchboard_deadline::Deadline;
-use switchboard_runtime::net::framed::{self, Encoded, FrameReader};
-use switchboard_runtime::net::{ReadHalf, WriteHalf};
+use switchboard_runtime::net::framed::{self, Encoded, FrameReader, LIVELY_SILENCE_MAX};
+use switchboard_runtime::net::{ReadHalf, Stream, WriteHalf};
+use switchboard_runtime::own_wakes;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::Directory;
 use switchboard_wire::frames::{WatchMessage, WatcherFrame};
 use switchboard_wire::pages::PackedPage;
-use switchboard_wire::peer::{ClusterMark, Hello, WatchFrame};
+use switchboard_wire::peer::{ClusterMark, FRAME_BYTES_MAX, Hello, WatchFrame};
 use switchboard_wire::watch::{LastSeenAnswer, WatchAnswer, WatchRequest};
 
 /// Requests that wait for the writer.
@@ -31,7 +34,8 @@ const WRITE_STALL: Duration = Duration::from_secs(5);
 pub struct WatchStream {
     reader: FrameReader<ReadHalf>,
     requests: WatchSender,
-    node: String,
+    /// Address of the node; `None` for a node in this process.
+    address: Option<String>,
     cluster: Option<ClusterMark>,
     /// Gets the leaders, revocations, keys, apps and rules that the watch reports.
     directory: Directory,
@@ -40,6 +44,16 @@ pub struct WatchStream {
     /// Whether this watch has reported a pause of webhooks that still lasts.
     has_paused_webhooks: bool,
     _writer: JoinSet<()>,
+}
+
+/// Watch at a node in the same process.
+pub struct InnerWatch {
+    /// End of the watcher.
+    pub stream: Stream,
+    /// Cluster of the node.
+    pub cluster: Option<ClusterMark>,
+    /// Work of the node at the other end.
+    pub server: BoxFuture<'static, ()>,
 }
 
 /// Frame of a watch that is meant for the watcher.
@@ -60,14 +74,20 @@ pub enum WatchItem {
 pub struct WatchSender(mpsc::Sender<Encoded<WatcherFrame>>);
 
 impl WatchSender {
-    /// Starts the writer of a watch.
-    fn start(to: WriteHalf, tasks: &mut JoinSet<()>) -> Self {
+    /// Sender of a watch that has begun, and the work of its writer.
+    fn new(to: WriteHalf) -> (Self, impl Future<Output = ()>) {
         let (queue, mut waiting) = mpsc::channel(REQUESTS_MAX);
-        tasks.spawn(async move {
+        let writer = async move {
             // The reader notices a broken link, too.
             let _ = framed::write_all(to, &mut waiting, WRITE_STALL).await;
-        });
-        Self(queue)
+        };
+
+        let sender = Self(queue);
+        let begin = WatchRequest::Begin {
+            asks_for_topics: true,
+        };
+        sender.try_send(&begin.into());
+        (sender, writer)
     }
 
     /// Sends a frame, unless too many are waiting. Returns whether it was sent.
@@ -102,23 +122,49 @@ impl WatchStream {
             .dial(&node, hello, deadline)
             .await?;
 
-        let mut tasks = JoinSet::new();
-        let requests = WatchSender::start(dialed.writer, &mut tasks);
-        let begin = WatchRequest::Begin {
-            asks_for_topics: true,
-        };
-        requests.try_send(&begin.into());
-
+        let (requests, writer) = WatchSender::new(dialed.writer);
         Ok(Self {
-            reader: dialed.reader,
-            requests,
-            node,
+            address: Some(node),
             cluster: dialed.cluster,
+            ..Self::start(dialed.reader, requests, writer, directory)
+        })
+    }
+
+    pub(super) fn inside(watch: InnerWatch, directory: Directory) -> Self {
+        let (reader, writer) = watch.stream.into_split();
+        let mut reader = FrameReader::new(reader, FRAME_BYTES_MAX);
+        reader.set_silence_max(LIVELY_SILENCE_MAX);
+
+        // A stamp passes both in one poll. After three tasks in a row, tokio wakes another worker.
+        let (requests, writer) = WatchSender::new(writer);
+        let both = async move {
+            own_wakes::absorbing(pin!(join(writer, watch.server))).await;
+        };
+        Self {
+            cluster: watch.cluster,
+            ..Self::start(reader, requests, both, directory)
+        }
+    }
+
+    fn start(
+        reader: FrameReader<ReadHalf>,
+        requests: WatchSender,
+        writer: impl Future<Output = ()> + Send + 'static,
+        directory: Directory,
+    ) -> Self {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(writer);
+
+        Self {
+            reader,
+            requests,
+            address: None,
+            cluster: None,
             directory,
             lists_revocations: false,
             has_paused_webhooks: false,
             _writer: tasks,
-        })
+        }
     }
 
     /// Waits for the next frame. Cancel-safe.
@@ -140,8 +186,8 @@ impl WatchStream {
     pub async fn next_item(&mut self) -> io::Result<WatchItem> {
         loop {
             let read = self.reader.expect().await;
-            if let Err(error) = &read {
-                self.directory.trouble().note(&self.node, error.into());
+            if let (Err(error), Some(address)) = (&read, &self.address) {
+                self.directory.trouble().note(address, error.into());
             }
 
             if let Some(frame) = self.take(read?) {
@@ -214,16 +260,21 @@ impl WatchStream {
         self.cluster
     }
 
-    /// Address of the node.
+    /// Address of the node, or its description if it runs in this process.
     pub fn node(&self) -> &str {
-        &self.node
+        self.address.as_deref().unwrap_or("its own node")
+    }
+
+    /// Whether the node runs in this process.
+    pub fn is_inner(&self) -> bool {
+        self.address.is_none()
     }
 }
 
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod tests {
-    use switchboard_wire::peer::{FRAME_BYTES_MAX, HelloAnswer, PREAMBLE, VERSION, WatchFrom};
+    use switchboard_wire::peer::{HelloAnswer, PREAMBLE, VERSION, WatchFrom};
     use tokio::io::AsyncReadExt;
     use tokio::net::{TcpListener, TcpSocket};
 

@@ -438,11 +438,13 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
     }
 
     async fn connect(&self, to: &GatewayPeer) -> io::Result<PersistentLink<A>> {
+        let began = Instant::now();
         let mut persistent =
             PersistentLink::<A>::open(&self.routes, &to.address, &self.hello, CONNECT_TIMEOUT)
                 .await?;
         match persistent.calls() {
             Some(link) if to.is_mistaken_for(link.name()) => {
+                self.routes.doubt(&to.address, began);
                 Err(io::Error::other(format!("{} answers there", link.name())))
             }
             _ => Ok(persistent),

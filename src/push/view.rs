@@ -1,5 +1,5 @@
 //! Read access to the directory inside a process. There are two implementors: a directory node
-//! reads its state machine, a gateway its replica.
+//! reads its state machine, a gateway its replica or the view of a node in the same process.
 
 mod outage;
 mod reachability;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use switchboard_directory::{
     Connection, ConnectionId, ConnectionVisitor, DrainMark, Epoch, LiveSession, MessageRules,
-    Revision, Session, StoreChoice, Stream, StreamKind,
+    Revision, Session, Skipped, StoreChoice, Stream, StreamKind, Wanted,
 };
 use switchboard_wire::delivery::SmallList;
 use switchboard_wire::peer::Who;
@@ -190,6 +190,12 @@ pub trait View: Send + Sync + 'static {
         None
     }
 
+    /// Number of a user's live connections; `None` if the user is not in memory. Guests share one
+    /// user, so a list can have thousands.
+    fn count_of(&self, _user: &str) -> Option<usize> {
+        None
+    }
+
     /// Connections of all these receivers at one revision, from memory. `None` if one of them is
     /// not there, or if they have more than [`ENDPOINTS_AT_ONCE`] connections.
     fn endpoints(&self, _whom: &mut dyn Iterator<Item = Who>) -> Option<SmallList<Endpoints>> {
@@ -213,6 +219,17 @@ pub trait View: Send + Sync + 'static {
     /// At most `limit` live connections with ids above `after`, ordered by id.
     fn scan(&self, after: Option<ConnectionId>, limit: usize)
     -> AtRevision<Vec<LocatedConnection>>;
+
+    /// Passes the live connections after `after` up to the first wanted one, `budget` at most. This
+    /// unpacks none of them.
+    fn seek(
+        &self,
+        _after: Option<ConnectionId>,
+        _budget: usize,
+        _is_wanted: &Wanted<'_>,
+    ) -> Skipped {
+        Skipped::default()
+    }
 
     /// Live sessions, ordered by epoch.
     fn sessions(&self) -> AtRevision<Vec<SessionLoad>>;

@@ -42,7 +42,7 @@ pub struct ClusterSecrets {
 }
 
 /// Content of the files.
-#[derive(Default, PartialEq, Eq)]
+#[derive(Default)]
 struct SecretLines {
     secrets: Vec<String>,
     /// Texts that only decrypt.
@@ -77,15 +77,15 @@ impl ClusterSecrets {
         self.files.iter().map(SecretFile::path)
     }
 
-    /// Reads the files again. Returns whether the secrets have changed. After an error the former
-    /// secrets stay.
+    /// Reads the files again. Returns whether the secrets have changed, which a new comment does
+    /// not do. After an error the former secrets stay.
     ///
     /// # Errors
     /// As in [`Self::read`].
     pub fn reload(&self) -> Result<bool, SecretFileError> {
         let fresh = read(&self.files)?;
         let mut lines = self.lines.lock();
-        let has_changed = *lines != fresh;
+        let has_changed = lines.secrets != fresh.secrets;
         *lines = fresh;
         Ok(has_changed)
     }
@@ -311,6 +311,7 @@ mod tests {
                 opened
             );
         }
+        std::fs::write(file.path(), format!("{SECOND}\n# {FIRST}")).unwrap();
         assert!(!here.reload().unwrap());
         std::fs::write(file.path(), "short").unwrap();
         here.reload().unwrap_err();

@@ -13,4 +13,5 @@ mod selected;
 #[cfg(test)]
 mod suite;
 
+pub use generation::split_generation;
 pub use selected::{SelectedStore, StoreEngine, StoreUser};

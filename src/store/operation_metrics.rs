@@ -48,7 +48,18 @@ impl OperationMetrics {
         }
     }
 
-    /// Records a call with its results: one, or one for each appended message.
+    /// Runs and records a call with one result.
+    pub(crate) async fn measure<T>(
+        &self,
+        call: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let began = Instant::now();
+        let result = call.await;
+        self.record(began, std::slice::from_ref(&result));
+        result
+    }
+
+    /// Records a call with its results.
     pub(crate) fn record<T>(&self, began: Instant, results: &[Result<T, StoreError>]) {
         self.duration.record(began.elapsed());
         for result in results {

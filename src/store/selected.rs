@@ -9,9 +9,10 @@ use switchboard_push::storage::store::MessageStore;
 use switchboard_push::view::View;
 use switchboard_runtime::clock;
 use switchboard_wire::http::MessageStoreCompacted;
+use switchboard_wire::inbox::{Confirmation, Confirmed, OverdueInbox, OverduePage};
 use switchboard_wire::peer::Purpose;
 use switchboard_wire::store_backup::{Import, ImportCounts};
-use switchboard_wire::stored::{Append, Link, Page, Read, StoreError, Usage};
+use switchboard_wire::stored::{Append, AppendedMessage, Page, Position, Read, StoreError, Usage};
 use switchboard_wire::survey::{Survey, SurveyQuery};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -58,6 +59,8 @@ pub struct SelectedStore {
     appends: OperationMetrics,
     reads: OperationMetrics,
     deletes: OperationMetrics,
+    confirmations: OperationMetrics,
+    reports: OperationMetrics,
     _tasks: JoinSet<()>,
 }
 
@@ -80,6 +83,7 @@ impl SelectedStore {
         } = user;
         let routes = directory.routes().clone();
         let hello = directory.hello(Purpose::Ask);
+        let cluster_id = cluster_id_of(node.clone(), directory.clone());
         let choice = Arc::new(ClusterChoice {
             view: Arc::clone(&view),
             directory,
@@ -91,7 +95,8 @@ impl SelectedStore {
         if let StoreEngine::Redis(address) = selected {
             let of_rules = Arc::clone(&view);
             let store = RedisStore::new(RedisAddress::clone(address))
-                .with_rules(move || of_rules.message_rules());
+                .with_rules(move || of_rules.message_rules())
+                .with_cluster(cluster_id);
             let store = redis.insert(Arc::new(store));
             tasks.spawn(connect_when_chosen(Arc::clone(store), Arc::clone(&view)));
         }
@@ -113,6 +118,8 @@ impl SelectedStore {
             appends: OperationMetrics::new(&process, "append"),
             reads: OperationMetrics::new(&process, "read"),
             deletes: OperationMetrics::new(&process, "delete"),
+            confirmations: OperationMetrics::new(&process, "confirm"),
+            reports: OperationMetrics::new(&process, "report"),
             _tasks: tasks,
         }
     }
@@ -154,6 +161,14 @@ impl Engines {
     }
 }
 
+/// Source of the id of the cluster: the log of a node, or the watch of a gateway.
+fn cluster_id_of(node: Option<Arc<Host>>, directory: Directory) -> impl Fn() -> Option<u64> {
+    move || match &node {
+        Some(node) => node.cluster_id(),
+        None => directory.cluster_id(),
+    }
+}
+
 /// Makes every process a witness of Redis, also an idle one.
 async fn connect_when_chosen(store: Arc<RedisStore>, view: Arc<dyn View>) {
     while !view.store_choice().is_some_and(|choice| choice.is_external) {
@@ -163,7 +178,10 @@ async fn connect_when_chosen(store: Arc<RedisStore>, view: Arc<dyn View>) {
 }
 
 impl MessageStore for SelectedStore {
-    fn append(&self, mut appends: Vec<Append>) -> BoxFuture<'_, Vec<Result<Link, StoreError>>> {
+    fn append(
+        &self,
+        mut appends: Vec<Append>,
+    ) -> BoxFuture<'_, Vec<Result<AppendedMessage, StoreError>>> {
         Box::pin(async move {
             let began = Instant::now();
             let results = match self.engines.chosen() {
@@ -182,19 +200,11 @@ impl MessageStore for SelectedStore {
     }
 
     fn read(&self, mut read: Read) -> BoxFuture<'_, Result<Page, StoreError>> {
-        Box::pin(async move {
-            let began = Instant::now();
-            let result = match self.engines.chosen() {
-                Ok((engine, generation)) => {
-                    rename(&mut read.stream, generation);
-                    engine.read(read).await
-                }
-                Err(error) => Err(error),
-            };
-
-            self.reads.record(began, std::slice::from_ref(&result));
-            result
-        })
+        Box::pin(self.reads.measure(async move {
+            let (engine, generation) = self.engines.chosen()?;
+            rename(&mut read.stream, generation);
+            engine.read(read).await
+        }))
     }
 
     fn survey(&self, query: SurveyQuery) -> BoxFuture<'_, Result<Survey, StoreError>> {
@@ -236,20 +246,51 @@ impl MessageStore for SelectedStore {
         })
     }
 
-    fn delete(&self, mut stream: Stream) -> BoxFuture<'_, Result<u64, StoreError>> {
+    fn delete(
+        &self,
+        mut stream: Stream,
+        only: Option<Position>,
+    ) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(self.deletes.measure(async move {
+            let (engine, generation) = self.engines.chosen()?;
+            rename(&mut stream, generation);
+            engine.delete(stream, only).await
+        }))
+    }
+
+    fn confirm(
+        &self,
+        mut confirmations: Vec<Confirmation>,
+    ) -> BoxFuture<'_, Vec<Result<Option<Confirmed>, StoreError>>> {
         Box::pin(async move {
             let began = Instant::now();
-            let result = match self.engines.chosen() {
+            let results = match self.engines.chosen() {
                 Ok((engine, generation)) => {
-                    rename(&mut stream, generation);
-                    engine.delete(stream).await
+                    for confirmation in &mut confirmations {
+                        rename(&mut confirmation.stream, generation);
+                    }
+                    engine.confirm(confirmations).await
                 }
-                Err(error) => Err(error),
+                Err(error) => vec![Err(error); confirmations.len()],
             };
 
-            self.deletes.record(began, std::slice::from_ref(&result));
-            result
+            self.confirmations.record(began, &results);
+            results
         })
+    }
+
+    fn overdue(&self, count_max: u32) -> BoxFuture<'_, Result<OverduePage, StoreError>> {
+        Box::pin(
+            self.reports
+                .measure(async move { self.engines.chosen()?.0.overdue(count_max).await }),
+        )
+    }
+
+    fn mark_reported(&self, inboxes: Vec<OverdueInbox>) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(
+            self.reports
+                .measure(async move { self.engines.chosen()?.0.mark_reported(inboxes).await }),
+        )
     }
 
     fn usage(&self) -> BoxFuture<'_, Result<Option<Usage>, StoreError>> {

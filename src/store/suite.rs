@@ -1,6 +1,7 @@
 //! Tests of the contract of [`MessageStore`], which every engine runs with its [`Fixture`].
 
 pub(crate) mod failures;
+pub(crate) mod inboxes;
 pub(crate) mod model;
 pub(crate) mod streams;
 
@@ -53,6 +54,12 @@ macro_rules! run_suite {
             streams::a_delete_leaves_the_head,
             streams::odd_names_are_separate_streams,
             streams::large_messages_come_back_whole,
+            streams::a_deleted_message_keeps_its_link,
+            streams::pages_go_backwards_within_their_limits,
+            inboxes::the_confirmed_position_only_grows_and_belongs_to_its_inbox,
+            inboxes::only_unconfirmed_messages_are_overdue_until_they_are_marked,
+            inboxes::an_eviction_confirms_nothing_and_a_delete_does,
+            inboxes::timers_survive_a_restart_and_come_in_pages,
             model::random_operations_agree_with_a_model,
             failures::a_restart_keeps_messages_and_keys,
             failures::a_rollback_shows_as_a_gap_in_every_stream,
@@ -94,6 +101,7 @@ pub(crate) fn message(stream: &Stream, body: impl AsRef<[u8]>) -> Append {
         body: Bytes::copy_from_slice(body.as_ref()),
         key: None,
         account: 0,
+        unconfirmed_after_s: None,
     }
 }
 
@@ -128,15 +136,25 @@ pub(crate) async fn try_append(
     store: &dyn MessageStore,
     append: Append,
 ) -> Result<Link, StoreError> {
-    let [result] = store.append(vec![append]).await.try_into().unwrap();
+    let [result] = try_append_all(store, vec![append])
+        .await
+        .try_into()
+        .unwrap();
     result
+}
+
+pub(crate) async fn try_append_all(
+    store: &dyn MessageStore,
+    appends: Vec<Append>,
+) -> Vec<Result<Link, StoreError>> {
+    let results = store.append(appends).await.into_iter();
+    results.map(|result| Ok(result?.link)).collect()
 }
 
 /// Appends one message for each word, in one call.
 pub(crate) async fn append(store: &dyn MessageStore, stream: &Stream, words: &str) -> Vec<Link> {
     let appends = words.split(' ').map(|word| message(stream, word)).collect();
-    store
-        .append(appends)
+    try_append_all(store, appends)
         .await
         .into_iter()
         .map(Result::unwrap)

@@ -193,6 +193,9 @@ pub struct ClientFrame<'a> {
     /// In `ack`: the client has received every push up to this number.
     #[serde(default)]
     pub seq: Option<u64>,
+    /// In `ack`: position up to which the client confirms its inbox.
+    #[serde(borrow, default)]
+    pub inbox: Option<&'a RawValue>,
     /// In `connect`: device.
     #[serde(default)]
     pub device: Option<String>,
@@ -238,7 +241,7 @@ pub struct ClientFrame<'a> {
     /// In `connect` and `subscribe`: whether the client has had these streams before.
     #[serde(borrow, default)]
     pub returning: Option<&'a RawValue>,
-    /// In `connect`: position in the inbox.
+    /// In `connect`: position in the inbox, or `confirmed`.
     #[serde(borrow, default)]
     pub inbox_since: Option<&'a RawValue>,
     /// In `connect`: number of earlier messages of the inbox.

@@ -66,6 +66,9 @@ pub struct Message {
     /// Place of a stored message in its stream.
     #[serde(skip_serializing_if = "is_default")]
     pub link: Option<Link>,
+    /// Time at which the store took the message, in ms since 1970.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stored_ms: Option<u64>,
     /// User who has published the message, in our protocol or in Pusher's.
     #[serde(skip_serializing_if = "is_default")]
     pub sender: Option<Arc<str>>,

@@ -16,6 +16,7 @@
 //! - `call`: call to one client, and its outcome
 //! - `stream_report`: session streams, as their carrier reports them
 //! - `stored`: positions of stored messages, and the requests of their store
+//! - `inbox`: confirmations, and the search for messages that lack one
 //! - `store_link`: frames between a process and the embedded store
 //! - `store_backup`: its requests for backups
 //! - `survey`: the largest streams of a store, and the room of each app
@@ -45,6 +46,8 @@ pub mod goim;
 #[cfg(feature = "directory")]
 mod hello;
 pub mod http;
+#[cfg(feature = "directory")]
+pub mod inbox;
 pub mod lines;
 #[cfg(feature = "directory")]
 mod message_id;

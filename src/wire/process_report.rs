@@ -120,4 +120,20 @@ pub struct RefusedClients {
     pub count: u64,
     /// Time since the latest one, in ms.
     pub age_ms: u64,
+    /// Number of their addresses in the last minute, up to 3; 0 if that is not known.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub addresses: usize,
+}
+
+impl RefusedClients {
+    /// Most addresses that a gateway counts: more than those of one device with two networks.
+    pub const ADDRESSES_MAX: usize = 3;
+}
+
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }

@@ -1,5 +1,7 @@
 //! Frames between a process and the embedded message store of a directory node.
 
+mod plain;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,11 +10,13 @@ use switchboard_directory::Stream;
 
 use crate::frames::Reserved;
 use crate::http::MessageStoreCompacted;
+use crate::inbox::{Confirmation, Confirmed, OverdueInbox, OverduePage};
 use crate::store_backup::{Import, ImportCounts};
-use crate::stored::{Append, Link, Page, Read, StoreError, Usage};
+use crate::stored::{Append, AppendedMessage, Link, Page, Position, Read, StoreError, Usage};
 use crate::survey::{Survey, SurveyQuery};
+pub use plain::PlainPage;
 
-/// Field of the frames that carries nothing.
+/// Field of the frames that is zero unless the node has the only copy of the store.
 type Unused = [u64; 2];
 
 /// Request to the embedded store.
@@ -44,12 +48,12 @@ pub enum StoreOperation {
     Check,
     /// Reserved number.
     Reserved1(Reserved),
-    /// Reads a part of a stream.
-    Read(Read),
+    /// Plain form of `Read`.
+    PlainRead(Read),
     /// Deletes the messages of a stream.
     Delete(Stream),
-    /// Appends messages in this order.
-    Append(#[serde(with = "with_accounts")] Vec<Append>),
+    /// Plain form of `Append`.
+    PlainAppend(#[serde(with = "with_accounts")] Vec<Append>),
     /// Takes a step of a survey.
     Survey(SurveyQuery),
     /// Reserved number.
@@ -84,9 +88,48 @@ pub enum StoreOperation {
         /// Random id of the erasure.
         id: u64,
     },
+    /// Appends messages in this order.
+    Append(#[serde(with = "with_all_fields")] Vec<Append>),
+    /// Reads a part of a stream.
+    Read(Read),
+    /// Deletes the message at this position.
+    DeleteMessage(Stream, Position),
+    /// Confirms messages of inboxes.
+    Confirm(Vec<Confirmation>),
+    /// Finds inboxes whose timers have run out.
+    Overdue {
+        /// Maximum number of inboxes.
+        count_max: u32,
+    },
+    /// Lets the timers of these inboxes go on.
+    MarkReported(Vec<OverdueInbox>),
 }
 
-/// Form of appends on a link: the list of their accounts, and then the appends.
+/// Form of appends on a link: each with its account and its delay.
+mod with_all_fields {
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    use super::Append;
+
+    pub(super) fn serialize<S: Serializer>(appends: &[Append], to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(
+            appends
+                .iter()
+                .map(|it| (it, it.account, it.unconfirmed_after_s)),
+        )
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Append>, D::Error> {
+        let complete = |(append, account, unconfirmed_after_s)| Append {
+            account,
+            unconfirmed_after_s,
+            ..append
+        };
+        Ok(Vec::deserialize(from)?.into_iter().map(complete).collect())
+    }
+}
+
+/// Plain form of appends: the list of their accounts, and then the appends.
 mod with_accounts {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -126,7 +169,10 @@ impl StoreResponse {
     /// # Errors
     /// The reason why there is none.
     pub fn into_result(self) -> Result<StoreOutcome, StoreError> {
-        self.result.map(|(outcome, _)| outcome)
+        self.result.map(|(outcome, mark)| match outcome {
+            StoreOutcome::Checked if mark != Unused::default() => StoreOutcome::CheckedSingleCopy,
+            outcome => outcome,
+        })
     }
 }
 
@@ -135,11 +181,11 @@ impl StoreResponse {
 pub enum StoreOutcome {
     /// To `Check`.
     Checked,
-    /// To `Append`: one result for each message.
-    Appended(Vec<Result<Link, StoreError>>),
-    /// To `Read`. The read of a new stream fails if there is no room for its head.
-    Read(Result<Page, StoreError>),
-    /// To `Delete`: number of deleted messages.
+    /// To `PlainAppend`.
+    PlainAppended(Vec<Result<Link, StoreError>>),
+    /// To `PlainRead`.
+    PlainRead(Result<PlainPage, StoreError>),
+    /// To `Delete` and `DeleteMessage`: number of deleted messages.
     Deleted(u64),
     /// To `Survey`.
     Surveyed(Survey),
@@ -161,6 +207,19 @@ pub enum StoreOutcome {
     Padded(bool),
     /// To `Erase`: sizes of the file, once the erasure has ended.
     Erased(Option<MessageStoreCompacted>),
+    /// To `Append`: one result for each message.
+    Appended(Vec<Result<AppendedMessage, StoreError>>),
+    /// To `Read`. The read of a new stream fails if there is no room for its head.
+    Read(Result<Page, StoreError>),
+    /// To `Confirm`: one state for each inbox, or `None` if it has no such position.
+    Confirmed(Vec<Option<Confirmed>>),
+    /// To `Overdue`.
+    Overdue(OverduePage),
+    /// To `MarkReported`.
+    Marked,
+    /// To `Check`, from a store that is not replicated.
+    #[serde(skip)]
+    CheckedSingleCopy,
 }
 
 /// Place of a stream before a restart.

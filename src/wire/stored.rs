@@ -8,6 +8,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use switchboard_directory::Stream;
 
+use crate::inbox::Confirmed;
+
 /// Separator of the parts that the id of a stored message ends with. Other ids have none.
 const ID_SEPARATOR: char = '.';
 
@@ -44,6 +46,16 @@ impl FromStr for Position {
             offset: offset.ok_or(NotAPosition)?,
             tag: tag_of(tag).ok_or(NotAPosition)?,
         })
+    }
+}
+
+impl Position {
+    /// Parses a position, or takes it from the id of a stored message. Own servers get only the id.
+    ///
+    /// # Errors
+    /// If the text is neither.
+    pub fn of_message(text: &str) -> Result<Self, NotAPosition> {
+        text.split(ID_SEPARATOR).nth(1).unwrap_or(text).parse()
     }
 }
 
@@ -106,6 +118,18 @@ pub struct Append {
     /// [`StoreOperation::Append`](crate::store_link::StoreOperation).
     #[serde(skip)]
     pub account: u32,
+    /// For an inbox: seconds after which the message is overdue. It travels like `account`.
+    #[serde(skip)]
+    pub unconfirmed_after_s: Option<u32>,
+}
+
+/// Message that a store has taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppendedMessage {
+    /// Place in the stream.
+    pub link: Link,
+    /// As in [`Entry::at_ms`]; `None` if the store knows only the key of a repeated message.
+    pub at_ms: Option<u64>,
 }
 
 /// Idempotency key of a message, valid within its stream.
@@ -139,6 +163,10 @@ pub enum ReadFrom {
     After(u64),
     /// Oldest of this many newest messages.
     Last(u32),
+    /// First retained message of an inbox that is not confirmed.
+    Confirmed,
+    /// Oldest message from which on all that precede this offset fit into the page.
+    Before(u64),
 }
 
 /// Stored message.
@@ -152,6 +180,13 @@ pub struct Entry {
     pub body: Bytes,
 }
 
+impl Entry {
+    /// Whether the message was deleted. It keeps its link, so that readers pass it without a gap.
+    pub fn is_deleted(&self) -> bool {
+        self.body.is_empty()
+    }
+}
+
 /// Part of a stream, with the bounds of the stream at the same moment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
@@ -161,6 +196,31 @@ pub struct Page {
     pub head: Position,
     /// Retained messages from the start of the read on, ordered by offset, none left out.
     pub entries: Vec<Entry>,
+    /// Number that changes with each deletion of a single message.
+    pub deletions: u32,
+    /// Confirmations, if the stream is an inbox.
+    pub confirmed: Option<Confirmed>,
+}
+
+impl Page {
+    /// Page with only these bounds.
+    pub fn empty(oldest: Position, head: Position) -> Self {
+        Self {
+            oldest,
+            head,
+            entries: Vec::new(),
+            deletions: 0,
+            confirmed: None,
+        }
+    }
+
+    /// Confirmations of an inbox. A stream without any counts as confirmed up to its end.
+    pub fn confirmed(&self) -> Confirmed {
+        self.confirmed.unwrap_or(Confirmed {
+            position: self.head,
+            unconfirmed: 0,
+        })
+    }
 }
 
 /// Use of a store's room.

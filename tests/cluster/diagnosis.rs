@@ -58,6 +58,18 @@ async fn tokens_with_the_wrong_secret_are_a_finding_and_a_few_strangers_are_none
     for _ in 0..30 {
         assert!(Socket::try_open(gateway, &wrong).await.is_err());
     }
+    let diagnosis = cluster.http.get(&api, "/v1/diagnosis").await.body;
+    assert_eq!(diagnosis["level"], "warn", "one device: {diagnosis}");
+
+    for device in [2, 3] {
+        let from = [127, 0, 0, device];
+        let clients = gateway.address("clients");
+        assert!(
+            Socket::try_open_between(from, clients, &wrong)
+                .await
+                .is_err()
+        );
+    }
     let cause = "the signature of their tokens is wrong";
     let (code, out, _) = cluster.run(&["status"]).await;
     assert!(
@@ -74,6 +86,35 @@ async fn tokens_with_the_wrong_secret_are_a_finding_and_a_few_strangers_are_none
     assert_eq!(log.matches("reason=\"signature\"").count(), 1, "{log}");
     let diagnosis = cluster.http.text(&api, "/v1/diagnosis").await;
     assert!(!(log + &diagnosis).contains("mallory"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_caller_without_a_key_writes_no_command_into_a_finding() {
+    let cluster = Cluster::start_secured(1, 1).await;
+    let api = cluster.gateway("gw-1").api();
+    let name = "chat need `switchboard members remove b` now, or they";
+    let text = String::from_iter(name.bytes().map(|byte| format!("%{byte:02X}")));
+    let description = format!("application={text}&host={text}");
+    let headers = [("switchboard-server", description.as_str())];
+    let address = api.replace("http://", "");
+    for _ in 0..3 {
+        let refused = Socket::try_open_asking(&address, "/v1/sessions:stream", &headers).await;
+        assert!(refused.is_err());
+    }
+
+    let finding = cluster.finding(&api, "refused").await;
+    assert_eq!(finding["group"], name);
+    let user = cluster.http.get(&api, "/v1/users/ann/diagnosis").await.body;
+    for text in [&finding["title"], &finding["text"], &user["next_step"]] {
+        let text = text.as_str().unwrap();
+        assert!(!text.contains("`switchboard members"), "{text}");
+    }
+    assert!(
+        finding["title"]
+            .as_str()
+            .unwrap()
+            .starts_with("Servers of \"chat need")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

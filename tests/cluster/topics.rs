@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::Method;
 use serde_json::{Value, json};
+use switchboard_test_kit::released_program;
 
 use crate::harness::{Cluster, Socket, eventually, in_time};
 
@@ -380,4 +381,63 @@ async fn clients_see_who_else_is_subscribed_wherever_and_that_a_dead_gateway_has
     cluster.gateways.get_mut("gw-2").unwrap().kill();
     of_a.until(&mut a, &["a"]).await;
     a.topic("unsubscribe", "room").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_of_many_lists_reaches_a_client_once_under_its_first_topic() {
+    assert_lists_arrive_once(&Cluster::start(1, 2).await, "gw-1").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lists_of_topics_pass_to_and_from_a_gateway_of_the_last_release() {
+    let Some(released) = released_program() else {
+        return;
+    };
+    let mut cluster = Cluster::start(1, 1).await;
+    cluster.program = released;
+    cluster.start_gateway("gw-2").await;
+    cluster.wait_ready().await;
+
+    for sender in ["gw-1", "gw-2"] {
+        assert_lists_arrive_once(&cluster, sender).await;
+    }
+}
+
+async fn assert_lists_arrive_once(cluster: &Cluster, sender: &str) {
+    let mut clients = Vec::new();
+    for n in 0..16 {
+        // Each client shares half of its topics with the next one at its gateway.
+        let own = Vec::from_iter((0..32).map(|step| format!("t{}", (n / 2 * 16 + step) % 128)));
+        let query = format!("u{n}&topics={}", own.join(","));
+        let socket = cluster.connect(["gw-1", "gw-2"][n % 2], &query).await;
+        clients.push((socket, own));
+    }
+
+    let api = cluster.gateway(sender).api();
+    let mut rng = fastrand::Rng::with_seed(1);
+    let mut topics = Vec::from_iter((0..256).map(|n| format!("t{n}")));
+    // Large payloads split a list into several frames.
+    for (round, bytes) in [1, 1, 30_000, 1].into_iter().enumerate() {
+        rng.shuffle(&mut topics);
+        let data = json!([round, "x".repeat(bytes)]);
+        let body = json!({ "topics": topics, "data": data });
+        let pushed = cluster.http.post(&api, "/v1/topics:push", body).await;
+        assert_eq!(pushed.body["delivered"], 16, "{}", pushed.body);
+
+        for (socket, own) in &mut clients {
+            let push = socket.frame("push").await;
+            let first = topics.iter().find(|topic| own.contains(topic));
+            assert_eq!(push["topic"].as_str(), first.map(String::as_str));
+            assert_eq!(push["data"][0], round);
+        }
+    }
+
+    for (socket, _) in clients {
+        socket.close().await;
+    }
+    eventually("the clients have left", async || {
+        let stats = cluster.http.get(&api, "/v1/stats").await.body;
+        (stats["connections"] == 0).then_some(())
+    })
+    .await;
 }

@@ -7,6 +7,7 @@
     reason = "a test ends where what it believes is wrong"
 )]
 
+mod hosts;
 mod rare_work;
 mod system_calls;
 mod topics;

@@ -116,6 +116,31 @@ async fn a_cluster_at_rest_wakes_few_threads() {
     check_each("sleeps of five processes in a second", rate, 450.0);
 }
 
+/// Sleeps of the main thread of a process, and of the threads whose names begin with this text.
+fn sleeps_of_threads(pid: u32, start: &str) -> u64 {
+    let is_counted = |thread: u32| {
+        let name = std::fs::read_to_string(format!("/proc/{pid}/task/{thread}/comm"));
+        thread == pid || name.is_ok_and(|name| name.starts_with(start))
+    };
+    let counted = sleeps_by_thread(pid).filter(|(thread, _)| is_counted(*thread));
+    counted.map(|(_, sleeps)| sleeps).sum()
+}
+
+#[tokio::test]
+async fn a_lone_entry_passes_the_writers_of_the_logs_by() {
+    let cluster = cluster().await;
+    let sleeps = || {
+        let nodes = cluster.nodes.iter();
+        nodes
+            .map(|node| sleeps_of_threads(node.pid(), "raft-log"))
+            .sum()
+    };
+
+    // One node may still flush the entry before, and then needs its writer.
+    let each = for_lone_registrations(&cluster, sleeps).await;
+    check_each("sleeps of three writers for an entry", each, 2.5);
+}
+
 #[tokio::test]
 async fn an_entry_wakes_no_watch_that_it_does_not_concern() {
     let cluster = cluster().await;
@@ -126,18 +151,7 @@ async fn an_entry_wakes_no_watch_that_it_does_not_concern() {
     }
 
     // The watches run on the workers, and the log on threads of its own.
-    let pid = follower.pid();
-    let is_worker = |thread: u32| {
-        let name = std::fs::read_to_string(format!("/proc/{pid}/task/{thread}/comm"));
-        thread == pid || name.is_ok_and(|name| name.starts_with("tokio"))
-    };
-    let sleeps = || {
-        let threads = sleeps_by_thread(pid);
-        threads
-            .filter(|(thread, _)| is_worker(*thread))
-            .map(|(_, sleeps)| sleeps)
-            .sum()
-    };
+    let sleeps = || sleeps_of_threads(follower.pid(), "tokio");
     let each = for_lone_registrations(&cluster, sleeps).await;
     check_each("sleeps of a follower's workers for an entry", each, 0.5);
 }

@@ -131,6 +131,7 @@ impl Model {
                 Command::App(_)
                 | Command::SealUrl { .. }
                 | Command::WriteStore(_)
+                | Command::ReportInboxes(_)
                 | Command::Webhook(_) => {
                     unreachable!("these are not generated")
                 }

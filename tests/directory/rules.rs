@@ -152,6 +152,7 @@ pub(crate) fn command(rng: &mut Rng) -> RuleCommand {
                 users: patterns(rng),
                 retention,
                 is_preset,
+                unconfirmed_after_s: None,
             };
             RuleCommand::Put {
                 rule: Arc::new(rule),

@@ -522,6 +522,7 @@ fn applied_text(revision: u64, applied: &Applied) -> String {
             Outcome::WebhookRemoved(existed) => writeln!(text, "removed: {existed}"),
             Outcome::WebhookReported(taken) => writeln!(text, "noted: {taken}"),
             Outcome::StoreWritten(counts) => writeln!(text, "written: {counts}"),
+            Outcome::InboxesReported => writeln!(text, "reported"),
             Outcome::WebhooksResumed => writeln!(text, "resumed"),
             Outcome::Form4Adopted => writeln!(text, "form 4"),
             Outcome::TokensRevoked(Ok(Revocation {

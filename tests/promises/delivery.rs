@@ -315,3 +315,28 @@ async fn a_call_is_answered_or_says_whether_it_may_have_run() {
     assert_eq!(interrupted.body["error"]["applied"], "unknown");
     assert_eq!(interrupted.body["reason"], "gateway_lost");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stored_message_that_no_client_confirms_is_reported() {
+    let cluster = Cluster::start(1, 1).await;
+    let api = cluster.gateway("gw-1").api();
+    let rule = json!({ "users": ["*"], "unconfirmed_after_s": 1 });
+    let put = cluster
+        .http
+        .send(Method::PUT, &api, "/v1/message-rules/all", &[], Some(&rule));
+    assert_eq!(put.await.unwrap().status, 200);
+    let mut watch = cluster
+        .http
+        .lines(&api, "/v1/watch?types=inbox.unconfirmed")
+        .await;
+
+    let _silent = connect(&cluster, "gw-1", "user=alice&inbox_since=confirmed").await;
+    let push = json!({ "data": 1, "store": true });
+    let pushed = cluster.http.post(&api, "/v1/users/alice/push", push).await;
+
+    let event = eventually("the message is reported", async || {
+        let line: Value = serde_json::from_slice(&watch.line().await.unwrap()?).unwrap();
+        (line["user"] == "alice").then_some(line)
+    });
+    assert_eq!(event.await["position"], pushed.body["position"]);
+}

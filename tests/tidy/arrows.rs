@@ -237,7 +237,7 @@ pub(crate) const GATEWAY_ARROWS: [(&str, &[&str]); 29] = [
 ];
 
 /// Parts of `src/api/` that each part may import.
-pub(crate) const API_ARROWS: [(&str, &[&str]); 35] = [
+pub(crate) const API_ARROWS: [(&str, &[&str]); 37] = [
     ("answer", &[]),
     ("metric_table", &[]),
     ("gauge_sets", &["metric_table"]),
@@ -245,7 +245,8 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 35] = [
     ("webhook_sender", &[]),
     ("logs", &[]),
     ("diagnosis", &[]),
-    ("nodes", &[]),
+    ("shared_reads", &[]),
+    ("nodes", &["shared_reads"]),
     ("policy", &[]),
     ("process_metrics", &[]),
     ("rule", &[]),
@@ -253,6 +254,7 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 35] = [
     ("token_bucket", &[]),
     ("json_text", &[]),
     ("backend", &["nodes"]),
+    ("own_node", &["backend"]),
     ("error", &["answer"]),
     ("limits", &["policy"]),
     (
@@ -270,9 +272,11 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 35] = [
         "context",
         &[
             "backend",
+            "diagnosis",
             "error",
             "limits",
             "request_metrics",
+            "shared_reads",
             "telemetry",
             "token_bucket",
         ],
@@ -424,7 +428,7 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 35] = [
 ];
 
 /// Parts of `src/node/` that each part may import.
-pub(crate) const NODE_ARROWS: [(&str, &[&str]); 30] = [
+pub(crate) const NODE_ARROWS: [(&str, &[&str]); 31] = [
     ("retention", &[]),
     ("after_load", &[]),
     ("changes", &[]),
@@ -438,6 +442,7 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 30] = [
     ("app_secrets", &["log"]),
     ("app_upkeep", &["app_secrets", "leases", "log"]),
     ("store_choice", &["leases", "log"]),
+    ("inbox_reports", &["log"]),
     ("backup_file", &[]),
     (
         "requests",
@@ -513,6 +518,7 @@ pub(crate) const NODE_ARROWS: [(&str, &[&str]); 30] = [
             "destinations",
             "feed",
             "gauges",
+            "inbox_reports",
             "leases",
             "links",
             "log",

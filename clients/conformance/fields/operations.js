@@ -65,6 +65,7 @@ export const OPERATIONS = {
   listBans: { forms: LAST_PAGE, exempt: PLAIN_LIST },
 
   listUserMessages: { forms: MESSAGE_FORMS },
+  confirmUserMessages: {},
   deleteUserMessages: {},
   setMessageRule: {},
   listMessageRules: { exempt: PLAIN_LIST },

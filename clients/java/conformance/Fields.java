@@ -12,6 +12,7 @@ import java.util.TreeMap;
 import java.util.concurrent.Callable;
 import switchboard.service.Call;
 import switchboard.service.MemberRule;
+import switchboard.service.MessageRange;
 import switchboard.service.MessageRule;
 import switchboard.service.Push;
 import switchboard.service.Receiver;
@@ -58,6 +59,8 @@ final class Fields {
         calls.put("logOutUser", () -> service.logout(NAME).get());
         calls.put("banUser", () -> service.ban(NAME).get());
         calls.put("listBans", () -> service.bans().get());
+        calls.put("listUserMessages", () -> service.userMessages(NAME, MessageRange.all()).get());
+        calls.put("confirmUserMessages", () -> service.confirmUserMessages(NAME, NAME).get());
         calls.put("setMessageRule", () -> service.setMessageRule(MessageRule.named(NAME)).get());
         calls.put("listMessageRules", () -> service.messageRules().get());
         calls.put("setMemberRule", () -> service.setMemberRule(MemberRule.named(NAME)).get());

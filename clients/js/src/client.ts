@@ -1,14 +1,15 @@
 /** Client of a Switchboard cluster. */
 
 import type { Acknowledge } from './acks.js';
+import { type Confirmations, createConfirmations, type Settle } from './confirmations.js';
 import { type Connector, createConnector } from './connector.js';
 import { createCredentials, type Credentials } from './credentials.js';
-import { Emitter, FAILED } from './emitter.js';
+import { Emitter, FAILED, SKIPPED } from './emitter.js';
 import { appOf, checkUrl, onPageHide, onWake, resolveUrl } from './environment.js';
 import { disconnected, SwitchboardError } from './errors.js';
 import type { EventData, EventName, PublishArguments, PublicationOf, PushListener, PushOf, PushSource, Untyped } from './events.js';
 import { listenTo } from './events.js';
-import { HIDDEN_MS, PUBLISHES_PER_S } from './limits.js';
+import { HIDDEN_MS, POSITION_LENGTH_MAX, PUBLISHES_PER_S } from './limits.js';
 import { type Link, refusal } from './link.js';
 import { createOutbox, type Outbox } from './outbox.js';
 import { createPositionStore } from './positions.js';
@@ -33,11 +34,19 @@ interface FollowedUser extends Registration {
   _isOnline?: boolean;
 }
 
+/** Waits for the results of listeners. Each failure gives `FAILED`. */
+function outcomesOf(results: unknown[]): Promise<unknown[]> {
+  // The rejection of a listener stays unhandled, as an error of the application.
+  void Promise.all(results);
+  return Promise.all(results.map((result) => Promise.resolve(result).catch(() => FAILED)));
+}
+
 /** `Events` maps the event names of pushes to the types of their data. */
 export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>> {
   private _state: State = DISCONNECTED;
   private _identity: Identity<UserId>;
   private _session: Session;
+  private _confirmations: Confirmations;
   private readonly _urls: string[];
   private readonly _options: Options<UserId>;
   private readonly _timeoutMs: number;
@@ -78,6 +87,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
 
     this._store = createStore(urls, options);
     this._session = createSession(this._store, true);
+    this._confirmations = this._newConfirmations();
     this._credentials = createCredentials(options, timeout);
     this._connector = createConnector(urls, options, timeout, this._credentials, this);
 
@@ -127,6 +137,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
   /** Closes the connection. The next `connect()` calls `getToken`, and continues subscriptions. */
   disconnect(): void {
     if (this._state === DISCONNECTED) return;
+    this._confirmations._flush();
     this._connector._stop();
     this._lost(DISCONNECTED, { code: 0, reason: 'disconnect called' });
   }
@@ -137,12 +148,14 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
    */
   reset(identity: Identity<UserId> = {}): void {
     const wasRunning = this._state !== DISCONNECTED;
+    this._confirmations._flush();
     this._connector._stop();
     this._lost(DISCONNECTED);
 
     this._identity = identity;
     this._credentials._use(identity.token);
     this._session = createSession(this._store);
+    this._confirmations = this._newConfirmations();
     this._store?._clear();
     this._users._items.clear();
     this._users._held.clear();
@@ -201,6 +214,15 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
   publish<Name extends EventName<Events>>(topic: string, event: Name, ...rest: PublishArguments<EventData<Events, Name>>): Promise<boolean> {
     const [data, options] = rest;
     return this._publish(topic, event, data, options);
+  }
+
+  /**
+   * Confirms the user's inbox up to this position, for all devices. Without a connection, the
+   * client does that after the next one of the same user has begun.
+   */
+  confirm(position: string): void {
+    if (typeof position !== 'string' || position.length > POSITION_LENGTH_MAX) throw new TypeError('not a position');
+    this._confirmations._confirm(position);
   }
 
   /**
@@ -331,6 +353,9 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
 
   /** @internal */
   _welcomed(link: Link, frame: WelcomeFrame): void {
+    const inherited = this._session._inherited();
+    if (inherited?.user === frame.user) this._confirmations._latest = inherited.confirmed;
+
     const arrival = this._session._welcomed(link, frame);
     const event = { ...frame, resumed: arrival.resumed, missed: arrival.missed, transport: link._channel._transport };
     delete event.resume;
@@ -397,8 +422,13 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
         subscribed?._emit('synced', event);
       } else if (frame.type === 'gap') {
         const event = { topic, position, reason: frame.reason };
-        this._emit('gap', event);
+        const settle = frame.reason === 'lost' ? this._expectConfirmation(frame) : nothing;
+        const results = this._emit('gap', event);
         subscribed?._emit('gap', event);
+        // No later page could show the lost messages, so a gap needs no listener.
+        void outcomesOf(results).then((all) => {
+          settle(!all.includes(FAILED));
+        });
       }
     };
 
@@ -408,10 +438,25 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
 
   /** Changes the connection of the parts that write to it. */
   private _use(link?: Link, isOtherUser?: boolean): void {
+    if (isOtherUser) {
+      this._confirmations._use();
+      this._confirmations = this._newConfirmations();
+    }
+
+    this._confirmations._use(link);
     this._status._use(link, isOtherUser);
     this._users._use(link);
     this._sends._use(link);
     this._publishes._use(link);
+  }
+
+  /** Each user has new ones, which the running listeners of the former user can't reach. */
+  private _newConfirmations(): Confirmations {
+    return createConfirmations(this._options.inbox?.confirm ?? true);
+  }
+
+  private _expectConfirmation({ topic, position }: StreamFrame): Settle {
+    return position && !topic ? this._confirmations._expect(position) : nothing;
   }
 
   private _noteUsers(users: string[], isOnline: boolean): void {
@@ -422,7 +467,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
   }
 
   private _emitPush(frame: PushFrame, acknowledge: Acknowledge, subscribed?: Topic): void {
-    const { seq, id, event, topic, position, from, volatile, data, data_b64: base64 } = frame;
+    const { seq, id, event, topic, position, at, from, volatile, data, data_b64: base64 } = frame;
     // A client chooses `event` and `data` freely, so it could pose as a service.
     if (from) {
       const publication = { id, event, data, topic, from, volatile: !!volatile } as Publication;
@@ -439,17 +484,20 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
       topic,
       seq,
       position,
+      at,
       reply: (answer) => {
         if (acknowledge('', answer ?? null) === false) this._failed(new SwitchboardError('too_late', 'reply after the ack'));
       },
     };
 
+    const settle = this._expectConfirmation(frame);
     const results = [...this._emit('push', push as PushOf<Events>), ...(subscribed?._emit('push', push) ?? [])];
-    // The rejection of a listener stays unhandled, as an error of the application.
-    void Promise.all(results);
     // A listener that returns a promise may reply later, also after another one has failed.
-    const ended = Promise.all(results.map((result) => Promise.resolve(result).catch(() => FAILED)));
-    void ended.then((all) => acknowledge(all.includes(FAILED) ? 'listener_failed' : ''));
+    void outcomesOf(results).then((all) => {
+      const hasFailed = all.includes(FAILED);
+      acknowledge(hasFailed ? 'listener_failed' : '');
+      settle(!hasFailed && all.some((outcome) => outcome !== SKIPPED));
+    });
   }
 
   private _push(link: Link, frame: PushFrame): void {
@@ -486,7 +534,9 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
   private _suspendAtPageHide(): void {
     this._ignorePageHide();
     this._ignorePageHide = onPageHide(() => {
-      this._session._save(this._topics._saved(), this._streams._saved());
+      const { _confirmations: confirmations } = this;
+      confirmations._flush();
+      this._session._save(this._topics._saved(), this._streams._saved(confirmations._isBehind()), confirmations._latest);
       // The user may log out before this page returns from the back/forward cache.
       this._credentials._expire();
       // Without a storage, the next page can't resume.

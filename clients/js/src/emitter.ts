@@ -10,6 +10,12 @@ export type Listener<Value> = (value: Value) => unknown;
  */
 export const FAILED = {};
 
+/**
+ * Result of a listener that is for another event name.
+ * @internal
+ */
+export const SKIPPED = {};
+
 /** Source of events with one value each. */
 export class Emitter<Events extends object> {
   /** Listeners of each event, and whether they are called only once. */

@@ -1,5 +1,6 @@
 /** Listeners for one event name, and the types that an application's event map gives to pushes. */
 
+import { SKIPPED } from './emitter.js';
 import type { Publication, Push, SendOptions } from './types.js';
 
 /**
@@ -50,7 +51,7 @@ export interface PushSource {
  */
 export function listenTo<Data>(source: PushSource, event: string, listener: PushListener<Data>): () => void {
   const filter = (push: Push): unknown => {
-    if (push.event !== event) return undefined;
+    if (push.event !== event) return SKIPPED;
     return listener(push.data as Data, push as Push<Data>);
   };
 

@@ -54,6 +54,15 @@ export const ASLEEP_MS = 3000;
 /** Minimum pause between acknowledgements. A gateway limits the frames of a client. */
 export const ACK_PAUSE_MS = 25;
 
+/** Minimum pause between confirmations of the inbox. Each costs a write in the message store. */
+export const CONFIRM_PAUSE_MS = 250;
+
+/** Most unconfirmed messages that are tracked. Beyond them only the application can confirm. */
+export const UNCONFIRMED_MAX = 16_384;
+
+/** Longest text that is sent as a position. It fits into the smallest limit of a frame. */
+export const POSITION_LENGTH_MAX = 128;
+
 /** Most errors of replies in one acknowledgement. They fit into the smallest limit of a frame. */
 export const ACK_ERRORS_MAX = 256;
 

@@ -57,6 +57,7 @@ export interface PushFrame {
   ack?: boolean;
   /** Present if the message is stored. */
   position?: string;
+  at?: string;
   from?: Sender;
   /** Whether the push stands outside the numbering. It repeats the `seq` of the push before it. */
   volatile?: boolean;

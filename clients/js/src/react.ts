@@ -82,7 +82,17 @@ function dispatch(listeners: PushListeners | undefined, push: Push): unknown {
 
 /** Calls the listener for the event name of each push, to the user or to any topic. */
 export function useEvents<Events = Untyped>(listeners: PushListeners<Events>): void {
-  useClientEvent('push', (push) => dispatch(listeners, push));
+  const client = useClient();
+  const latest = useLatest<PushListeners>(listeners);
+  // A listener for all pushes would have the client confirm the messages of other events, too.
+  const names = JSON.stringify(Object.keys(listeners).filter((name) => (listeners as PushListeners)[name]));
+
+  useEffect(() => {
+    const removals = (JSON.parse(names) as string[]).map((name) => client.onEvent(name, (_, push) => dispatch(latest.current, push)));
+    return () => {
+      for (const remove of removals) remove();
+    };
+  }, [client, names, latest]);
 }
 
 /** Sets the presence status of the client while the component is mounted. */

@@ -28,7 +28,7 @@ export interface Session {
    */
   _isNew(link: Link, frame: PushFrame): boolean;
   /** Saves the position for the next page. */
-  _save(topics: SavedTopic[], positions: ResumeState['positions']): void;
+  _save(topics: SavedTopic[], positions: ResumeState['positions'], confirmed: string | undefined): void;
 }
 
 /** Last connection. */
@@ -101,10 +101,10 @@ export function createSession(store: Store | undefined, mayRestore?: boolean): S
       if (isNext) pushes._seq = seq;
       return !!position || (isNext && addNew(ids, id));
     },
-    _save(topics, positions) {
+    _save(topics, positions, confirmed) {
       if (last?._token) {
         const { _user: user, _subject: subject, _token: token, _pushes: pushes } = last;
-        store?._put({ user, subject, token, seq: pushes._seq, ids: [...ids], topics, positions });
+        store?._put({ user, subject, token, seq: pushes._seq, ids: [...ids], topics, positions, confirmed });
       } else {
         store?._put(saved);
       }

@@ -22,6 +22,8 @@ export interface ResumeState {
   topics: SavedTopic[];
   /** Positions by topic; that of the inbox has an empty name. */
   positions?: [name: string, position: string][] | undefined;
+  /** Last confirmation of the inbox, which may not have arrived. */
+  confirmed?: string | undefined;
 }
 
 interface Entry extends ResumeState {

@@ -59,7 +59,8 @@ export interface StoredStreams {
   _accepts(link: Link, frame: StreamFrame): boolean;
   /** Calls `deliver`, and then moves the position. */
   _pass(frame: StreamFrame, deliver: () => void): void;
-  _saved(): NonNullable<ResumeState['positions']>;
+  /** With `isBehind`, the next page needs the unconfirmed messages of the inbox again. */
+  _saved(isBehind?: boolean): NonNullable<ResumeState['positions']>;
   /** Forgets the user. */
   _reset(): void;
 }
@@ -119,7 +120,10 @@ export function createStoredStreams(
     }
 
     const named = topics.length ? Object.fromEntries(topics) : undefined;
-    return { recover: true, inbox_since: since(INBOX), inbox_last: streams._last(INBOX), since: named };
+    const last = streams._last(INBOX);
+    // At the gateway, `confirmed` wins over `inbox_last`.
+    const start = since(INBOX) ?? (last === undefined ? 'confirmed' : undefined);
+    return { recover: true, inbox_since: start, inbox_last: last, since: named };
   };
 
   /** Drops the positions of the former user, also those of `since`. Subscriptions continue. */
@@ -255,7 +259,11 @@ export function createStoredStreams(
       stream._start = undefined;
       stream._isInherited = false;
     },
-    _saved: () => [...all].flatMap(([name, { _position: position }]) => (position ? [[name, position]] : [])),
+    _saved: (isBehind) =>
+      [...all].flatMap(([name, { _position: position, _isRemembered: isRemembered }]) => {
+        const startsAnew = isBehind && name === INBOX && !isRemembered;
+        return position && !startsAnew ? [[name, position]] : [];
+      }),
     _reset() {
       source = undefined;
       for (const name of all.keys()) streams._forget(name);

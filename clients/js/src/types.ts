@@ -47,7 +47,10 @@ export interface ResumeStorage {
   removeItem(key: string): void;
 }
 
-/** Start of the inbox or of a topic, if its messages are stored. By default it starts now. */
+/**
+ * Start of the inbox or of a topic, if its messages are stored. By default the inbox starts after
+ * the user's confirmed messages, and a topic starts now.
+ */
 export interface StartOptions {
   /** Position after which the messages begin. It wins over the other options. */
   since?: string | undefined;
@@ -55,6 +58,14 @@ export interface StartOptions {
   last?: number | undefined;
   /** Whether the position is kept in `positionStorage`, so that the next visit continues there. */
   remember?: boolean | undefined;
+}
+
+export interface InboxOptions extends StartOptions {
+  /**
+   * Whether the client confirms each message when its listeners have handled it; default `true`.
+   * Otherwise the application calls `confirm`.
+   */
+  confirm?: boolean | undefined;
 }
 
 export interface Options<User extends UserId = string> extends Identity<User> {
@@ -66,8 +77,8 @@ export interface Options<User extends UserId = string> extends Identity<User> {
   device?: string;
   /** Topics of the first subscriptions. */
   topics?: readonly string[];
-  /** Start of the stored messages to the user. */
-  inbox?: StartOptions;
+  /** Start and confirmation of the stored messages to the user. */
+  inbox?: InboxOptions;
   /** Place for the positions of `remember`; default `localStorage`. */
   positionStorage?: ResumeStorage;
   /** Heartbeat to ask the gateway for, in milliseconds, from 1,000; default: the gateway's. */
@@ -137,6 +148,8 @@ export interface Push<Data = unknown, Name = string | undefined> {
   seq: number;
   /** Position in the inbox or the topic, if the message is stored. */
   position?: string | undefined;
+  /** Time at which the message was stored, such as `2030-01-31T12:00:00.000Z`. */
+  at?: string | undefined;
   /**
    * Answers the service, if it waits for an acknowledgement. Call it before the listener returns,
    * or before its promise ends.

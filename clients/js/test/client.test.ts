@@ -14,7 +14,7 @@ test('a lost connection is resumed after the last push, with growing random dela
   const [, events] = await start({ device: 'web', topics: ['room'], meta: { name: 'Alice' } });
   const connect = await latest().welcome();
   const given = { user: 'alice', device: 'web', topics: ['room'], meta: { name: 'Alice' } };
-  const greeting = { type: 'connect', id: 0, ...given, topic_events: true, calls: true, recover: true };
+  const greeting = { type: 'connect', id: 0, ...given, topic_events: true, calls: true, recover: true, inbox_since: 'confirmed' };
   assert.deepEqual(connect, greeting);
   await latest().receive(push(1), push(2));
   await latest().end(1006);

@@ -83,7 +83,7 @@ test('a reset drops the identity and all that belongs to it', async () => {
   client.connect();
   await pass(0);
   await latest().welcome({ user: 'carol' });
-  assert.deepEqual(latest().sent, [{ type: 'connect', id: 0, user: 'carol', topics: [], topic_events: true, calls: true, recover: true }]);
+  assert.deepEqual(latest().sent, [{ type: 'connect', id: 0, user: 'carol', topics: [], topic_events: true, calls: true, recover: true, inbox_since: 'confirmed' }]);
   assert.deepEqual([room.state, connected], ['unsubscribed', ['new', 'new']]);
 });
 

@@ -13,7 +13,7 @@ import * as esModule from 'switchboard-client';
 import * as esHooks from 'switchboard-client/react';
 
 /** Largest size of the minified client. */
-const BYTES_MAX = 35_840;
+const BYTES_MAX = 36_864;
 const GZIP_BYTES_MAX = 16_384;
 
 /** Names and texts of all files in a folder. */

@@ -258,3 +258,24 @@ test('a token with an integer finds the remembered position at its first connect
   await open(options, { user: '7' });
   assert.deepEqual([latest().frames('connect')[0]?.inbox_since, latest().isClosed], ['p1', false]);
 });
+
+test('a reloaded page repeats the last confirmation, and gets the unconfirmed messages again', async () => {
+  const options = { inbox: { confirm: false } };
+  const asked = () => [latest().frames('connect')[0]?.inbox_since, latest().frames('ack').map(({ inbox }) => inbox)];
+  const first = await open(options, {});
+  await latest().receive(stored(1), stored(2));
+  first.client.confirm('p1');
+  load('reload');
+  const second = await open(options);
+  assert.deepEqual(asked(), ['confirmed', ['p1']]);
+
+  await latest().receive({ ...stored(2), seq: 3 });
+  second.client.confirm('p2');
+  load('reload');
+  await open(options);
+  assert.deepEqual(asked(), ['p2', ['p2']]);
+
+  load('reload');
+  await open(options, { user: 'carol' });
+  assert.deepEqual(latest().frames('ack'), []);
+});

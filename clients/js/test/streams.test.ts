@@ -233,7 +233,7 @@ test('another user gets no position of the former one, also if the token shows n
     }
     const { inbox_since: inbox, since } = (await latest().welcome({ user: sub })) ?? {};
     if (isOpaque) await latest().confirmProbe();
-    assert.deepEqual([inbox, since, requests(), pushes(events)], [undefined, undefined, [[['room'], undefined, undefined]], [1, 2]]);
+    assert.deepEqual([inbox, since, requests(), pushes(events)], ['confirmed', undefined, [[['room'], undefined, undefined]], [1, 2]]);
     client.disconnect();
   }
 });

@@ -54,9 +54,9 @@ export const instance: InstanceType<typeof Switchboard> = new Switchboard('/ws')
 
 export class Extended extends Switchboard {}
 export interface Stamped extends Push {
-  at: number;
+  receivedMs: number;
 }
-export const pushOf = (push: ClientEvents['push']): Stamped => ({ ...push, at: 0 });
+export const pushOf = (push: ClientEvents['push']): Stamped => ({ ...push, receivedMs: 0 });
 
 void plain.publish('room:7', 'anything', 7);
 // @ts-expect-error: the data is unknown.

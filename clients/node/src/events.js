@@ -37,6 +37,19 @@
 /** @typedef {MemberChange['type']} MemberChangeType */
 
 /**
+ * Messages of an inbox that no client has confirmed in time. Only a reader that names its type gets
+ * it.
+ * @typedef {object} InboxChange
+ * @property {'inbox.unconfirmed'} type
+ * @property {number} revision
+ * @property {number} n position in the revision
+ * @property {string} at time in RFC 3339
+ * @property {string} user
+ * @property {string} position of the newest overdue message
+ * @property {number} count number of unconfirmed messages up to `position`
+ */
+
+/**
  * Gap: changes up to `oldestRevision` are no longer retained, so read the current state.
  * @typedef {object} Compacted
  * @property {'compacted'} type

@@ -21,6 +21,7 @@ export { WebhookVerifier } from './webhooks.js';
  * @typedef {import('./events.js').Change} Change
  * @typedef {import('./events.js').ChangeType} ChangeType
  * @typedef {import('./events.js').Compacted} Compacted
+ * @typedef {import('./events.js').InboxChange} InboxChange
  * @typedef {import('./events.js').MemberChange} MemberChange
  * @typedef {import('./events.js').MemberChangeType} MemberChangeType
  * @typedef {import('./members.js').MemberRule} MemberRule
@@ -30,6 +31,7 @@ export { WebhookVerifier } from './webhooks.js';
  * @typedef {import('./members.js').UserTopics} UserTopics
  * @typedef {import('./message-rules.js').MessageRule} MessageRule
  * @typedef {import('./message-rules.js').MessageRuleOptions} MessageRuleOptions
+ * @typedef {import('./messages.js').InboxState} InboxState
  * @typedef {import('./messages.js').MessageRange} MessageRange
  * @typedef {import('./messages.js').Messages} Messages
  * @typedef {import('./messages.js').StoredMessage} StoredMessage
@@ -54,6 +56,8 @@ export { WebhookVerifier } from './webhooks.js';
  * @typedef {import('./service.js').User} User
  * @typedef {import('./tokens.js').Rights} Rights
  * @typedef {import('./users.js').UserId} UserId
+ * @typedef {import('./watch.js').InboxWatchEvent} InboxWatchEvent
+ * @typedef {import('./watch.js').InboxWatchOptions} InboxWatchOptions
  * @typedef {import('./watch.js').MemberWatchEvent} MemberWatchEvent
  * @typedef {import('./watch.js').MemberWatchOptions} MemberWatchOptions
  * @typedef {import('./watch.js').WatchEvent} WatchEvent

@@ -9,6 +9,8 @@ import { userNames } from './users.js';
  * @property {number} [count] maximum number of messages; default 1,000
  * @property {number} [ageMs] maximum age of a message, rounded up to seconds; default 1 day
  * @property {number} [bytes] maximum size of the messages; default 1 MiB
+ * @property {number} [unconfirmedAfterMs] delay of `inbox.unconfirmed`, rounded up to seconds and
+ *   below `ageMs`; default 0, which turns the event off
  */
 
 /**
@@ -19,22 +21,31 @@ import { userNames } from './users.js';
  * @property {number} count
  * @property {number} ageMs
  * @property {number} bytes
+ * @property {number} [unconfirmedAfterMs] absent if the rule causes no `inbox.unconfirmed`
  */
 
 /** @param {MessageRuleOptions} rule */
-export function ruleBody({ topics, users, count, ageMs, bytes }) {
+export function ruleBody({ topics, users, count, ageMs, bytes, unconfirmedAfterMs }) {
   // JSON writes other numbers as null, which names no limit.
-  for (const [name, limit] of Object.entries({ count, ageMs, bytes })) {
+  for (const [name, limit] of Object.entries({ count, ageMs, bytes, unconfirmedAfterMs })) {
     if (limit !== undefined && !Number.isFinite(limit)) throw new TypeError(`${name}: not a finite number`);
   }
 
-  return { topics, users: users && userNames(users), count, age_s: ageMs && Math.ceil(ageMs / 1000), bytes };
+  return {
+    topics,
+    users: users && userNames(users),
+    count,
+    age_s: ageMs && Math.ceil(ageMs / 1000),
+    bytes,
+    unconfirmed_after_s: unconfirmedAfterMs && Math.ceil(unconfirmedAfterMs / 1000),
+  };
 }
 
 /**
  * @param {any} body
  * @returns {MessageRule}
  */
-export function ruleOf({ name, topics, users, count, age_s: ageS, bytes }) {
-  return { name, topics, users, count, ageMs: ageS * 1000, bytes };
+export function ruleOf({ name, topics, users, count, age_s: ageS, bytes, unconfirmed_after_s: delayS }) {
+  const rule = { name, topics, users, count, ageMs: ageS * 1000, bytes };
+  return delayS ? { ...rule, unconfirmedAfterMs: delayS * 1000 } : rule;
 }

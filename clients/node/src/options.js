@@ -35,13 +35,13 @@ export const NAMES = {
   disconnect: only(...CALL, 'code', 'reason', 'devices', 'except', 'timeoutMs'),
   logout: only(...CALL, 'issuedBefore', 'until'),
   ban: only(...CALL, 'until', 'reason', 'timeoutMs'),
-  rule: only(...CALL, 'topics', 'users', 'count', 'ageMs', 'bytes'),
+  rule: only(...CALL, 'topics', 'users', 'count', 'ageMs', 'bytes', 'unconfirmedAfterMs'),
   memberRule: only(...CALL, 'topics', 'graceMs'),
   rights: only('ttlMs', 'topics', 'subscribe', 'publish', 'follow', 'presence', 'device', 'meta', ...POLICY, 'handover'),
   topicRights: only('ttlMs', 'presence'),
 
   read: { known: [...CALL, ...FRESHNESS] },
-  range: { known: [...CALL, 'since', 'last', 'limit'] },
+  range: { known: [...CALL, 'since', 'before', 'last', 'limit'] },
   bans: { known: [...CALL, ...FRESHNESS, 'user'] },
   watch: { known: ['after', 'types', 'user', 'prefix', 'topic', 'offlineAfterMs', 'signal'] },
 

@@ -8,7 +8,7 @@ import { SwitchboardError } from './errors.js';
 import { lookupFrame, pushFrame } from './frames.js';
 import { memberRuleBody, memberRuleOf, ruleTopicsOf, topicUsersOf, userTopicsOf } from './members.js';
 import { ruleBody, ruleOf } from './message-rules.js';
-import { readMessages } from './messages.js';
+import { inboxStateOf, readMessages } from './messages.js';
 import { NAMES } from './options.js';
 import { parsePattern } from './patterns.js';
 import { checkPush, errorResult, itemResult, pushBody, pushResult, userResult } from './pushes.js';
@@ -22,10 +22,11 @@ import { Watch } from './watch.js';
  * @import { CallOptions, ClusterSettings } from './cluster.js'
  * @import { MemberRule, MemberRuleOptions, RuleTopics, TopicUsers, UserTopics } from './members.js'
  * @import { MessageRule, MessageRuleOptions } from './message-rules.js'
- * @import { MessageRange } from './messages.js'
+ * @import { InboxState, MessageRange, Messages } from './messages.js'
  * @import { Attempts, BatchItem, Offline, Push, PushOptions } from './pushes.js'
  * @import { PushResult, Refused, Unsettled, UserResult } from './pushes.js'
  * @import { UserId, UserKey } from './users.js'
+ * @import { InboxWatchEvent, InboxWatchOptions } from './watch.js'
  * @import { MemberWatchEvent, MemberWatchOptions, WatchOptions } from './watch.js'
  */
 
@@ -259,15 +260,29 @@ export class Service {
    * Reads the stored messages of a user. Each page has its own deadline.
    * @param {UserId} user
    * @param {MessageRange & CallOptions} [options]
+   * @returns {Promise<Messages & InboxState>}
    */
   async userMessages(user, options) {
-    return this.#messages(`${userPath(user)}/messages`, options);
+    return /** @type {Messages & InboxState} */ (await this.#messages(`${userPath(user)}/messages`, options));
+  }
+
+  /**
+   * Confirms the messages of a user up to this one, for all devices. An earlier one changes nothing.
+   * @param {UserId} user
+   * @param {string} position position or ID of a message
+   * @param {CallOptions} [options]
+   * @returns {Promise<InboxState>}
+   */
+  async confirmUserMessages(user, position, options) {
+    checkNames(options, NAMES.change);
+    return inboxStateOf(await this.#control(user, 'messages/confirm', { position }, options));
   }
 
   /**
    * Reads the stored messages of a topic. Each page has its own deadline.
    * @param {string} topic
    * @param {MessageRange & CallOptions} [options]
+   * @returns {Promise<Messages>}
    */
   async topicMessages(topic, options) {
     return this.#messages(`/v1/topics/${segment(topic)}/messages`, options);
@@ -289,6 +304,26 @@ export class Service {
    */
   async deleteTopicMessages(topic, options) {
     return this.#deleteMessages(`/v1/topics/${segment(topic)}/messages`, options);
+  }
+
+  /**
+   * Deletes one stored message of a user. The result is false if there was no such message.
+   * @param {UserId} user
+   * @param {string} position position or ID of the message
+   * @param {CallOptions} [options]
+   */
+  async deleteUserMessage(user, position, options) {
+    return this.#remove(`${userPath(user)}/messages/${segment(position)}`, options);
+  }
+
+  /**
+   * Deletes one stored message of a topic. The result is false if there was no such message.
+   * @param {string} topic
+   * @param {string} position position or ID of the message
+   * @param {CallOptions} [options]
+   */
+  async deleteTopicMessage(topic, position, options) {
+    return this.#remove(`/v1/topics/${segment(topic)}/messages/${segment(position)}`, options);
   }
 
   /**
@@ -546,8 +581,14 @@ export class Service {
    * @returns {Promise<Watch<MemberWatchEvent>>}
    */
   /**
-   * @param {MemberWatchOptions} [options]
-   * @returns {Promise<Watch<MemberWatchEvent>>}
+   * Starts a watch whose `types` include `inbox.unconfirmed`.
+   * @overload
+   * @param {InboxWatchOptions} options
+   * @returns {Promise<Watch<InboxWatchEvent>>}
+   */
+  /**
+   * @param {InboxWatchOptions} [options]
+   * @returns {Promise<Watch<InboxWatchEvent>>}
    */
   async watch(options = {}) {
     checkNames(options, NAMES.watch);
@@ -559,7 +600,7 @@ export class Service {
 
   /**
    * Looks up a user or a topic that a key with patterns may see, if it may have this watch.
-   * @param {MemberWatchOptions} options
+   * @param {InboxWatchOptions} options
    */
   #lookUpWatched({ user, prefix, topic }) {
     const name = optionalUserName(user) || prefix;

@@ -4,7 +4,7 @@ import { camelCased, query } from './encoding.js';
 import { SwitchboardError, isTransient } from './errors.js';
 import { optionalUserName } from './users.js';
 
-/** @import { Change, ChangeType, Compacted, MemberChange, MemberChangeType } from './events.js' */
+/** @import { Change, ChangeType, Compacted, InboxChange, MemberChange, MemberChangeType } from './events.js' */
 
 /**
  * @typedef {object} WatchOptions
@@ -27,6 +27,13 @@ import { optionalUserName } from './users.js';
  */
 
 /**
+ * Options and events of a watch whose `types` include `inbox.unconfirmed`.
+ * @typedef {Omit<WatchOptions, 'types'>
+ *   & { types?: readonly (ChangeType | MemberChangeType | InboxChange['type'])[] }} InboxWatchOptions
+ * @typedef {MemberWatchEvent | (InboxChange & { mark: string })} InboxWatchEvent
+ */
+
+/**
  * Closes the stream of an iterator that the application has dropped between two events.
  * @type {FinalizationRegistry<{ destroy(): unknown }>}
  */
@@ -34,7 +41,7 @@ const finalizer = new FinalizationRegistry((stream) => stream.destroy());
 
 /**
  * Changes of the cluster, each once and in order. Read them with `for await`.
- * @template {MemberWatchEvent} [Event=WatchEvent]
+ * @template {InboxWatchEvent} [Event=WatchEvent]
  */
 export class Watch {
   #cluster;
@@ -48,7 +55,7 @@ export class Watch {
    * Use `Service.watch`.
    * @param {import('./cluster.js').Cluster} cluster
    * @param {string} mark
-   * @param {MemberWatchOptions} options
+   * @param {InboxWatchOptions} options
    */
   constructor(cluster, mark, { types, user, prefix, topic, offlineAfterMs, signal }) {
     if (!AbortSignal.any) throw new Error(`a watch needs Node 20.3 or later, and this is ${process.version}`);

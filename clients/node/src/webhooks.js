@@ -66,8 +66,8 @@ export class WebhookVerifier {
 
   /**
    * Returns the events of a genuine request to a webhook, or throws as `verify` does.
-   * @template {import('./events.js').MemberChange} [Further=never] `MemberChange` for a webhook
-   *   whose `types` include those of members
+   * @template {import('./events.js').MemberChange | import('./events.js').InboxChange} [Further=never]
+   *   `MemberChange`, `InboxChange` or both, for a webhook whose `types` name their events
    * @param {string | Uint8Array} body as it was received
    * @param {RequestHeaders} headers
    * @returns {(import('./events.js').Change | import('./events.js').Compacted | Further)[]}

@@ -21,6 +21,15 @@ export async function afterStoring(): Promise<unknown> {
   return offline ? position : (await service.userMessages('alice', { since: position })).messages[0]?.data;
 }
 
+export async function badge(): Promise<number> {
+  for await (const event of await service.watch({ types: ['inbox.unconfirmed'] })) {
+    if (event.type === 'inbox.unconfirmed') return event.count;
+  }
+  // @ts-expect-error: a topic has no confirmations
+  void (await service.topicMessages('room:7')).unconfirmed;
+  return (await service.userMessages('alice', { last: 0 })).unconfirmed;
+}
+
 export async function status(): Promise<unknown> {
   const result = await service.call('charger-7', 'status', null, { waitMs: 1000 });
   // @ts-expect-error: only an answer has a reply

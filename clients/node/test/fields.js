@@ -2,7 +2,7 @@
 import { createInterface } from 'node:readline';
 import { HandlerError, Service, WebhookVerifier } from 'switchboard-service';
 
-/** @import { Change, Compacted, MemberChange } from 'switchboard-service' */
+/** @import { Change, Compacted, InboxChange, MemberChange } from 'switchboard-service' */
 
 const NAME = 'sample';
 
@@ -34,6 +34,7 @@ export const calls = {
   banUser: () => service.ban(NAME),
   listBans: () => service.bans(),
   listUserMessages: () => service.userMessages(NAME),
+  confirmUserMessages: () => service.confirmUserMessages(NAME, NAME),
   deleteUserMessages: () => service.deleteUserMessages(NAME),
   setMessageRule: () => service.setMessageRule(NAME, { topics: [NAME] }),
   listMessageRules: () => service.messageRules(),
@@ -42,7 +43,7 @@ export const calls = {
 };
 
 async function watch() {
-  const events = await service.watch({ after: 0, types: ['member.joined'] });
+  const events = await service.watch({ after: 0, types: ['member.joined', 'inbox.unconfirmed'] });
   for await (const event of events) {
     events.close();
     return event;
@@ -50,7 +51,7 @@ async function watch() {
   throw new Error('the watch has ended');
 }
 
-/** @returns {Promise<(Change | Compacted | MemberChange)[]>} */
+/** @returns {Promise<(Change | Compacted | InboxChange | MemberChange)[]>} */
 async function webhook() {
   const request = await fetch(`${url}/webhook`);
   return new WebhookVerifier(NAME).events(await request.text(), request.headers);

@@ -5,7 +5,7 @@ import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { test } from 'node:test';
-import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Server } from 'socket.io';
 import { Emitter, createAdapter } from 'switchboard-service/socket.io';
 import { SETTINGS, adapterOf, connect, listen, openReadyServer, openRelay, openServer } from './socket-io-testbed.js';
@@ -116,8 +116,8 @@ test('the flush of an emitter waits for no later message', LIMIT, async (t) => {
   emitter.emit('earlier');
   const queuedAtEnd = emitter.flush().then(() => emitter.status().queuedMessages);
 
-  // One response can have the results of several messages. A message in each turn outlasts it.
-  while ((await Promise.race([queuedAtEnd, nextTurn()])) === undefined) emitter.emit('later');
+  // Less than this can be in flight, so its last parts are sent after the first result.
+  emitter.emit('later', Buffer.alloc(12 * 2 ** 20));
   assert.notEqual(await queuedAtEnd, 0);
 });
 

@@ -47,6 +47,7 @@ CALLS: dict[str, Callable[[], object]] = {
     "banUser": lambda: service.ban(NAME),
     "listBans": service.bans,
     "listUserMessages": lambda: service.user_messages(NAME),
+    "confirmUserMessages": lambda: service.confirm_user_messages(NAME, NAME),
     "deleteUserMessages": lambda: service.delete_user_messages(NAME),
     "setMessageRule": lambda: service.set_message_rule(NAME, topics=[NAME]),
     "listMessageRules": service.message_rules,

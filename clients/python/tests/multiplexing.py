@@ -25,7 +25,7 @@ from relaying import Peer, held
 
 from switchboard_service import AsyncService, Message, Service, SwitchboardError, trace_of
 from switchboard_service._multiplexing import core, in_loop
-from switchboard_service._relay import RelaySettings, Sender
+from switchboard_service._relay import RelaySettings, Sender, sender_link
 
 TIMES: dict[str, Any] = {"deadline": PATIENCE, "attempt": PATIENCE}
 
@@ -435,6 +435,12 @@ class Keys(StreamTest):
         self.addAsyncCleanup(sender.close)
         for _ in range(4):
             self.assertIsNone((await asyncio.wrap_future(sender.request(b"", ["room"]))).error)
+
+        # After an early marker two pushes are open, and a refusal overtakes the first response.
+        with patch.multiple(sender_link, RESULT_WAIT=0, TICK=0.001):
+            for _ in range(4):
+                error = (await asyncio.wrap_future(sender.request(b"", ["room"]))).error
+                self.assertIn(error and error.status, (None, 429))
 
         (name,) = [one["name"] for one in http.get("/v1/keys").json()["keys"] if one["roles"] == ["read"]]
         await eventually(lambda: not http.delete(f"/v1/keys/{name}").is_server_error)

@@ -1,7 +1,10 @@
 //! Diagnosis: whenever clients have failed for 15 s, it names a problem, and in a quiet cluster it
-//! names none.
+//! names none. Under faults whose effect is certain, it names them and nothing else (`causes`).
 //!
-//! Operations: the probes `register` and `push`, and `diagnose` with the kinds of the findings.
+//! Operations: the probes `register` and `push`, and `diagnose` with the kinds and names of the
+//! findings.
+
+mod causes;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,6 +12,7 @@ use std::time::Duration;
 
 use crate::history::{History, Kind, Operation};
 use crate::verdict::{Anomaly, CheckResult};
+use causes::{Finding, SettledFaults};
 
 /// Name of the operation that reads a diagnosis.
 pub const DIAGNOSE: &str = "diagnose";
@@ -64,6 +68,7 @@ fn outages(history: &History) -> Vec<Outage<'_>> {
 pub fn check(history: &History) -> CheckResult {
     let outages = outages(history);
     let faults = history.faults();
+    let settled = SettledFaults::all(&faults, nanos(NAMED_AFTER));
     let first_fault = faults.first().map_or(u64::MAX, Operation::began);
     let last_fault = faults.iter().filter_map(Operation::known).max();
     let quiet_from = last_fault.map_or(0, |end| end + nanos(QUIET_AFTER));
@@ -71,11 +76,13 @@ pub fn check(history: &History) -> CheckResult {
     let mut anomalies = Vec::new();
     let mut in_outages = 0_usize;
     let mut in_quiet = 0;
+    let mut in_settled = 0_usize;
     for diagnosis in history.of(DIAGNOSE) {
         let kinds = diagnosis.result().and_then(|kinds| kinds.as_array());
         let Some((kinds, ended)) = kinds.zip(diagnosis.ended) else {
             continue;
         };
+        let findings = Vec::from_iter(kinds.iter().filter_map(Finding::parse));
         let began = diagnosis.began();
         let mut note = |name: &str, what: String| {
             anomalies.push(Anomaly {
@@ -84,6 +91,16 @@ pub fn check(history: &History) -> CheckResult {
                 events: vec![ended.index],
             });
         };
+
+        if let Some(faults) = settled.iter().find(|it| it.covers(began, ended.time)) {
+            in_settled += 1;
+            if let Some(what) = faults.unnamed(&findings) {
+                note("fault without its finding", what);
+            }
+            if let Some(what) = faults.false_claim(&findings) {
+                note("finding without its fault", what);
+            }
+        }
 
         let covers = |it: &&Outage<'_>| it.due.contains(&began) && it.due.contains(&ended.time);
         if let Some(Outage { first, .. }) = outages.iter().find(covers) {
@@ -94,18 +111,19 @@ pub fn check(history: &History) -> CheckResult {
             }
         } else if ended.time < first_fault || began >= quiet_from {
             in_quiet += 1;
-            if let Some(kind) = kinds.iter().find(|kind| *kind != HISTORY) {
-                note("finding in a quiet cluster", kind.to_string());
+            if let Some(finding) = findings.iter().find(|it| it.kind != HISTORY) {
+                note("finding in a quiet cluster", finding.kind.to_owned());
             }
         }
     }
 
     let summary = format!(
-        "{in_outages} diagnoses were made while clients had failed for 15 s, and {in_quiet} in a \
-         quiet cluster."
+        "{in_outages} diagnoses were made while clients had failed for 15 s, {in_settled} under \
+         faults whose effect is certain, and {in_quiet} in a quiet cluster."
     );
     CheckResult::new("diagnosis", &["I3"], summary, anomalies)
         .figure("in_outages", in_outages)
+        .figure("under_certain_faults", in_settled)
         .at_end("diagnoses of a quiet cluster", QUIET_MIN, in_quiet)
 }
 

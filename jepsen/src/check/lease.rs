@@ -232,6 +232,8 @@ struct FaultPeriod {
     until: Time,
     /// Time of the kill, if the fault killed processes.
     killed: Option<Time>,
+    /// Processes that the fault has named. A killed leader affects all, but only it is dead.
+    victims: BTreeSet<String>,
     /// Affected processes; `None` if any process may be affected.
     whom: Option<BTreeSet<String>>,
 }
@@ -273,20 +275,22 @@ fn troubles(faults: &[Operation<'_>]) -> Vec<FaultPeriod> {
             .iter()
             .find(|other| other.f() == end)
             .and_then(Operation::known);
-        let listed = matches!(fault.f(), "kill" | "kill-all" | "pause" | "pause-lease")
-            .then(|| fault.result().and_then(Value::as_array))
-            .flatten();
-        let whom = listed.map(|names| {
-            names
-                .iter()
-                .filter_map(|name| Some(name.as_str()?.to_owned()))
-                .collect()
+        let named = fault.result().map_or(&[][..], |result| {
+            result
+                .as_array()
+                .map_or(std::slice::from_ref(result), Vec::as_slice)
         });
+        let names = named.iter().filter_map(Value::as_str);
+        let victims: BTreeSet<String> = names.map(str::to_owned).collect();
+        let hits_only_them = matches!(fault.f(), "kill" | "kill-all" | "pause" | "pause-lease")
+            && fault.result().is_some_and(Value::is_array);
+        let whom = hits_only_them.then(|| victims.clone());
         let killed = fault.known().filter(|_| fault.f().starts_with("kill"));
         troubles.push(FaultPeriod {
             from: fault.began(),
             until: healed.unwrap_or(Time::MAX),
             killed,
+            victims,
             whom,
         });
     }
@@ -452,7 +456,7 @@ impl Judge {
         let kills = self
             .troubles
             .iter()
-            .filter(|trouble| trouble.touches(gateway))
+            .filter(|trouble| trouble.victims.contains(gateway))
             .filter_map(|trouble| trouble.killed);
         kills.filter(|killed| *killed > held.since).min()
     }
@@ -645,5 +649,20 @@ mod tests {
         story.pass(6_000);
         look(&mut story, &["c-7-1", "c-8-1"]);
         assert_eq!(names(&story), ["false expiry", "ghost"]);
+    }
+
+    #[test]
+    fn the_kill_of_a_leader_makes_ghosts_only_of_its_own_clients() {
+        for (gateway, expected) in [("node-1", &["ghost"][..]), ("node-2", &[])] {
+            let mut story = SequentialHistory::default();
+            let held = json!({ "connection": "c-7-1", "gateway": gateway });
+            story.ok("connect", "alice", json!(null), held);
+            story.fault("kill-leader", json!("node-1"));
+            story.fault("kill-leader-end", json!(null));
+            story.pass(6_000);
+
+            look(&mut story, &["c-7-1"]);
+            assert_eq!(names(&story), expected, "{gateway}");
+        }
     }
 }

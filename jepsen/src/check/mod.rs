@@ -15,6 +15,7 @@ pub mod durable;
 pub mod edn;
 pub mod enough;
 pub mod feed;
+pub mod inboxes;
 mod known;
 pub mod leaders;
 pub mod lease;

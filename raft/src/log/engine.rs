@@ -76,6 +76,12 @@ pub(super) trait Engine: Send {
         Box::new(move || then(flushing.and_then(|wait| wait()).map(|()| end)))
     }
 
+    /// Whether entries of this size can be written, and their flush be begun, without a wait for
+    /// the disk. That needs an engine with a thread of its own, and no flush in progress.
+    fn takes_at_once(&self, _bytes: usize) -> bool {
+        false
+    }
+
     /// Takes a small step of tidying up, for which nobody waits. Returns whether there is more to
     /// do.
     fn tidy(&mut self) -> io::Result<bool> {

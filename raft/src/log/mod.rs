@@ -59,6 +59,7 @@ pub(crate) use record::{DiskLogId, DiskVote};
 pub(crate) use record::{DiskPayload, Owner};
 use shared_log::SharedLog;
 use window::{Window, cost};
+use writer::WriterHandle;
 
 /// Size limit for a log that was created and never used. Such a log is far smaller, with either
 /// engine.
@@ -68,6 +69,7 @@ const CREATION_BYTES_MAX: u64 = 64 * 1024;
 pub(crate) struct LogStore {
     shared: Arc<SharedLog>,
     operations: UnboundedSender<Operation>,
+    writer: WriterHandle,
 }
 
 /// Reader of the log. Any number of readers may exist beside the store.
@@ -201,14 +203,18 @@ pub(crate) fn open(options: LogOptions<'_>) -> Result<OpenedLog, RecoveryError> 
         read_bytes_max: limits.append_bytes_max,
     });
     let (to, closed) = oneshot::channel();
-    writer::spawn(shared.clone(), queue, mark, to).map_err(fail)?;
+    let writer = writer::spawn(shared.clone(), queue, mark, to).map_err(fail)?;
 
     let closer = LogCloser {
         operations: operations.clone(),
         closed,
     };
     Ok(OpenedLog {
-        store: LogStore { shared, operations },
+        store: LogStore {
+            shared,
+            operations,
+            writer,
+        },
         closer,
         pristine: found.is_pristine(),
     })
@@ -504,6 +510,9 @@ impl LogStore {
 
     fn submit(&self, operation: Operation) -> io::Result<()> {
         self.shared.write_commit_mark();
+        let Some(operation) = self.writer.try_write(operation) else {
+            return Ok(());
+        };
         self.operations
             .send(operation)
             .map_err(|_| io::Error::other("the log is closed"))

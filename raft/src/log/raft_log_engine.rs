@@ -22,10 +22,16 @@ use super::recovery;
 use crate::counters::LogCounters;
 use crate::settings::Limits;
 
+/// Upper bound for the bytes that the records of a small append add to its entries.
+const RECORDS_BYTES_MAX: usize = 64 << 10;
+
 pub(super) struct RaftLogEngine {
     log: RaftLog<RaftLogTypes>,
     /// Offset behind the last record, counted over all files that ever existed.
     end: u64,
+    /// Offset of the newest file.
+    file_start: u64,
+    file_bytes_max: usize,
     newest: RecentEntries,
 }
 
@@ -100,6 +106,8 @@ impl RaftLogEngine {
             ..RecentEntries::default()
         };
         Ok(RaftLogEngine {
+            file_start: log.stat().open_chunk.global_start,
+            file_bytes_max: limits.log_chunk_bytes,
             log,
             end: found.end,
             newest,
@@ -163,6 +171,12 @@ impl Engine for RaftLogEngine {
         Box::new(|| ())
     }
 
+    /// Records only go to a buffer, except for the one that fills a file and so creates the next.
+    fn takes_at_once(&self, bytes: usize) -> bool {
+        let in_file = self.end - self.file_start;
+        in_file + ((bytes + RECORDS_BYTES_MAX) as u64) < self.file_bytes_max as u64
+    }
+
     fn read(&self, range: Range<u64>) -> Entries<'_> {
         let purged = self
             .log
@@ -211,6 +225,7 @@ impl RaftLogEngine {
     fn wrote(&mut self, written: &Segment) {
         if written.offset != self.end {
             self.newest.file_is_full();
+            self.file_start = written.offset;
         }
         self.end = written.end().0;
     }

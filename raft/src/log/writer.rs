@@ -1,6 +1,9 @@
 //! Writer thread, which owns the log engine. Callers hand over their operations and go on. Nothing
 //! else ever waits for the disk, so heartbeats don't either.
 //!
+//! The engine `raft-log` writes on a thread of its own. While the log is idle, the caller passes a
+//! small append straight to that thread: see [`WriterHandle`].
+//!
 //! Operations that arrive during one fsync go into the next: group commit without an artificial
 //! wait. The order of the queue is the order on disk, so a durable entry implies that every vote,
 //! truncation and entry before it is durable too. After the first error nothing is retried on these
@@ -8,19 +11,20 @@
 
 use std::io;
 use std::mem::ManuallyDrop;
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
 use std::time::Instant;
 
 use openraft::storage::IOFlushed;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::oneshot;
 use tracing::error;
 
 use super::end_mark::EndMark;
 use super::engine::{Engine, FlushRest, Record};
-use super::operation::{Operation, OutcomeSender};
+use super::operation::{NewEntries, Operation, OutcomeSender};
 use super::record::DiskLogId;
 use super::shared_log::SharedLog;
 use crate::disk::failure::disk_failure;
@@ -30,6 +34,9 @@ use crate::entry::TypeConfig;
 const BATCH_OPERATIONS_MAX: usize = 4096;
 /// Maximum number of bytes in one flush, for the same reason.
 const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// Maximum bytes of an append that its caller writes. They take microseconds to encode.
+const AT_ONCE_BYTES_MAX: usize = 16 * 1024;
 
 /// Caller that waits until a batch is on disk.
 enum FlushWaiter {
@@ -57,7 +64,7 @@ pub(super) fn spawn(
     queue: UnboundedReceiver<Operation>,
     end_mark: EndMark,
     closed: oneshot::Sender<()>,
-) -> io::Result<()> {
+) -> io::Result<WriterHandle> {
     // The first flush finds the end mark as if an earlier one had returned it.
     let (ended_sender, ended) = sync_channel(1);
     let initial = EndedFlush {
@@ -70,6 +77,7 @@ pub(super) fn spawn(
         queue,
         ended_sender,
         ended,
+        latest: None,
         failure: None,
         written: 0,
     };
@@ -80,16 +88,62 @@ pub(super) fn spawn(
             writer.run_simulated().await;
             close(&shared, closed);
         });
-        return Ok(());
+        return Ok(WriterHandle(Weak::new()));
     }
 
-    std::thread::Builder::new()
+    let writer = Arc::new(Mutex::new(writer));
+    let handle = WriterHandle(Arc::downgrade(&writer));
+    thread::Builder::new()
         .name("raft-log".to_owned())
         .spawn(move || {
-            writer.run();
+            run(&writer);
+            drop(writer);
             close(&shared, closed);
         })?;
-    Ok(())
+    Ok(handle)
+}
+
+/// Access to the writer while its thread sleeps.
+pub(super) struct WriterHandle(Weak<Mutex<Writer>>);
+
+impl WriterHandle {
+    /// Writes an append on this thread, if that needs no wait. Otherwise returns the operation.
+    pub(super) fn try_write(&self, operation: Operation) -> Option<Operation> {
+        let Some(writer) = self.0.upgrade() else {
+            return Some(operation);
+        };
+        let Ok(mut writer) = writer.try_lock() else {
+            return Some(operation);
+        };
+        writer.try_begin(operation)
+    }
+}
+
+/// Waker of the writer's thread.
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+/// Work of the thread. It takes operations from the queue only under the lock, so that no caller
+/// overtakes one.
+fn run(writer: &Mutex<Writer>) {
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    let lock = || -> MutexGuard<'_, Writer> {
+        writer.lock().expect("the writer's lock is never poisoned")
+    };
+
+    while lock().write_queued(&waker).is_pending() {
+        thread::park();
+    }
+
+    let mut writer = lock();
+    // A failure is reported already.
+    let _ = writer.last_flush();
+    writer.failure = Some(io::Error::other("the log is closed"));
 }
 
 fn close(shared: &SharedLog, closed: oneshot::Sender<()>) {
@@ -128,6 +182,8 @@ struct Writer {
     /// Each flush takes the end mark and returns it here, so the next one begins after it.
     ended_sender: SyncSender<EndedFlush>,
     ended: Receiver<EndedFlush>,
+    /// The latest flush, if it was taken from that channel already.
+    latest: Option<EndedFlush>,
     /// Error that has ended this log, and answers every further operation.
     failure: Option<io::Error>,
     /// The engine has every entry below this index.
@@ -202,22 +258,28 @@ fn copy_error(error: &io::Error) -> io::Error {
 }
 
 impl Writer {
-    fn run(mut self) {
-        while let Some(first) = self.next() {
+    /// Writes operations until none waits. The engine then tidies up in small steps. `Ready` when
+    /// there will be no more operations.
+    fn write_queued(&mut self, waker: &Waker) -> Poll<()> {
+        loop {
+            let first = match self.queue.poll_recv(&mut Context::from_waker(waker)) {
+                Poll::Ready(Some(first)) => first,
+                Poll::Ready(None) => return Poll::Ready(()),
+                Poll::Pending if self.tidy() => continue,
+                Poll::Pending => return Poll::Pending,
+            };
+
             let StartedFlush { rest, goes_on } = self.begin(first);
             rest();
             if !goes_on {
-                break;
+                return Poll::Ready(());
             }
             // Also under load, so that the work left for `tidy` does not grow.
             self.tidy();
         }
-
-        // A failure is reported already.
-        let _ = self.last_flush();
     }
 
-    /// As `run`, but as a task, on a disk that takes simulated time.
+    /// As [`run`], but as a task, on a disk that takes simulated time.
     #[cfg(feature = "simulation")]
     async fn run_simulated(mut self) {
         let disk = super::memory::Disk::below(&self.shared.dir);
@@ -227,19 +289,6 @@ impl Writer {
             rest();
             if !goes_on {
                 return;
-            }
-        }
-    }
-
-    /// Next operation; `None` when there will be none. The engine tidies up in small steps in the
-    /// meantime.
-    fn next(&mut self) -> Option<Operation> {
-        loop {
-            match self.queue.try_recv() {
-                Ok(operation) => return Some(operation),
-                Err(TryRecvError::Disconnected) => return None,
-                Err(TryRecvError::Empty) if self.tidy() => {}
-                Err(TryRecvError::Empty) => return self.queue.blocking_recv(),
             }
         }
     }
@@ -278,10 +327,54 @@ impl Writer {
             return Err(copy_error(error));
         }
 
-        let EndedFlush { end_mark, outcome } =
-            self.ended.recv().expect("the writer has a sender itself");
+        let EndedFlush { end_mark, outcome } = self
+            .latest
+            .take()
+            .unwrap_or_else(|| self.ended.recv().expect("the writer has a sender itself"));
         self.failure = outcome.as_ref().err().map(copy_error);
         outcome.map(|()| end_mark)
+    }
+
+    /// Whether no operation waits, and the latest flush has succeeded.
+    fn is_idle(&mut self) -> bool {
+        if self.latest.is_none() {
+            self.latest = self.ended.try_recv().ok();
+        }
+
+        let has_flushed = |latest: &EndedFlush| latest.outcome.is_ok();
+        self.queue.is_empty()
+            && self.failure.is_none()
+            && self.latest.as_ref().is_some_and(has_flushed)
+    }
+
+    /// Like [`Self::begin`], for one small append and without any wait. Otherwise returns the
+    /// operation.
+    fn try_begin(&mut self, operation: Operation) -> Option<Operation> {
+        let Operation::Append(NewEntries { bytes, .. }, _) = operation else {
+            return Some(operation);
+        };
+        if bytes > AT_ONCE_BYTES_MAX || !self.is_idle() {
+            return Some(operation);
+        }
+
+        // A reader of old entries holds the engine while it waits for the disk.
+        let shared = self.shared.clone();
+        let Ok(mut engine) = shared.engine.try_lock() else {
+            return Some(operation);
+        };
+        let Some(log) = engine.as_mut().filter(|log| log.takes_at_once(bytes)) else {
+            return Some(operation);
+        };
+        if shared.space.log_room() < bytes as u64 {
+            return Some(operation);
+        }
+
+        let end_mark = self.last_flush().expect("the latest flush has succeeded");
+        shared.counters.begin_step();
+        // Without room, the batch takes no further operation.
+        let StartedFlush { rest, .. } = self.write_batch(log.as_mut(), operation, 0, end_mark);
+        rest();
+        None
     }
 
     /// Writes the operations that have arrived, and begins to flush them.
@@ -312,14 +405,24 @@ impl Writer {
         let log = engine
             .as_mut()
             .expect("the engine is closed after the writer has ended");
+        self.write_batch(log.as_mut(), first, room, end_mark)
+    }
 
+    /// Writes `first`, and further operations up to `room` bytes, and begins to flush them.
+    fn write_batch(
+        &mut self,
+        log: &mut dyn Engine,
+        first: Operation,
+        room: u64,
+        end_mark: EndMark,
+    ) -> StartedFlush {
         let mut batch = WriteBatch::default();
         let mut next = Some(first);
         let mut outcome = Ok(());
         while let Some(operation) = next {
             // After an error the rest of the batch is only collected, so that everyone gets an
             // answer.
-            let written = self.write_one(log.as_mut(), operation, &mut batch);
+            let written = self.write_one(log, operation, &mut batch);
             outcome = outcome.and(written);
 
             let bytes_max = (BATCH_BYTES_MAX as u64).min(room);
@@ -336,7 +439,7 @@ impl Writer {
         let must_sync = batch.must_sync;
         let goes_on = !batch.close;
         let flush = BatchFlush {
-            shared: shared.clone(),
+            shared: self.shared.clone(),
             batch,
             end_mark,
             at: Instant::now(),

@@ -40,7 +40,7 @@ use tracing::{debug, error, info};
 
 use crate::apply::OpenRaft;
 use crate::entry::MemberRecord;
-use crate::net::frame::{FoundingAnswer, FoundingMessage, Hello, JoinAnswer, Refusal};
+use crate::net::frame::{FoundingAnswer, FoundingMessage, Hello, JoinAnswer, Purpose, Refusal};
 use crate::net::link::{Destination, LinkError, LinkPool};
 use crate::net::local_member::LocalMember;
 use crate::settings::{Addresses, NodeId};
@@ -145,13 +145,13 @@ impl Bootstrap {
             });
         }
 
-        let metrics = raft.server_metrics();
-        let metrics = metrics.borrow_watched();
         // This founder has stored something, such as a vote, but knows no members yet.
-        if metrics.membership_config.nodes().next().is_none() {
+        if !knows_members(raft) {
             return Ok(FoundingAnswer::Underway);
         }
 
+        let metrics = raft.server_metrics();
+        let metrics = metrics.borrow_watched();
         let record = metrics.membership_config.get_node(&hello.from);
         Ok(FoundingAnswer::Founded {
             is_member: record.is_some_and(|record| record.nonce == hello.from_nonce),
@@ -194,13 +194,13 @@ impl Bootstrap {
         }
     }
 
-    /// Founds the cluster, or waits until it is founded. Returns when this node is a member or the
-    /// replica stops.
+    /// Founds the cluster, or waits until it is founded. Returns when this node knows the members
+    /// or the replica stops.
     pub(crate) async fn found(&self, raft: &OpenRaft, links: &LinkPool) {
         let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         loop {
             match raft.is_initialized().await {
-                Ok(true) => return self.set_standing(Standing::Member),
+                Ok(true) => break,
                 Ok(false) => {}
                 Err(_stopped) => return,
             }
@@ -211,6 +211,25 @@ impl Bootstrap {
             }
 
             tokio::time::sleep(backoff.next_pause()).await;
+        }
+
+        self.set_standing(Standing::Member);
+        self.await_members(raft, links).await;
+    }
+
+    /// Keeps greeting the other founders while this one has only voted. Without a membership it
+    /// would contact nobody, and so never learn of its removal.
+    async fn await_members(&self, raft: &OpenRaft, links: &LinkPool) {
+        while !self.founders.is_empty() && !knows_members(raft) {
+            tokio::time::sleep(LONGEST_PAUSE).await;
+            if knows_members(raft) || *self.local.removed.borrow() {
+                return;
+            }
+
+            for (id, addresses) in &self.founders {
+                links.close(&Destination::node(*id, &addresses.peer), Purpose::Founding);
+            }
+            self.query_founders(links).await;
         }
     }
 
@@ -328,6 +347,12 @@ impl Bootstrap {
         };
         self.founders.iter().map(record).collect()
     }
+}
+
+fn knows_members(raft: &OpenRaft) -> bool {
+    let metrics = raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    metrics.membership_config.nodes().next().is_some()
 }
 
 /// Writes the first entry of a cluster, on its founder `id`.

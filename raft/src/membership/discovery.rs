@@ -234,6 +234,7 @@ impl Discovery {
         }
 
         let ask = async |address: String| {
+            let began = Instant::now();
             let to = Destination::node(ANY_NODE, &address);
             let answer = links
                 .call(local, &to, announcement.clone(), ANSWER_WITHIN)
@@ -241,6 +242,12 @@ impl Discovery {
             // Any node accepts this connection, also the one to which a stale name has led.
             if !matches!(answer, Ok(DiscoveryAnswer::Leader(_))) {
                 links.close(&to, Purpose::Discovery);
+            }
+            if answer
+                .as_ref()
+                .is_ok_and(|it| it.is_from_elsewhere(&address))
+            {
+                local.connect.doubt(&address, began);
             }
             (address, answer)
         };

@@ -49,6 +49,19 @@ pub(crate) enum DiscoveryAnswer {
     },
 }
 
+impl DiscoveryAnswer {
+    /// Whether the answer shows that another node has given it than the one with this address.
+    pub(crate) fn is_from_elsewhere(&self, address: &str) -> bool {
+        match self {
+            Self::Empty { record, .. } | Self::Banned { record, .. } => {
+                record.addresses.peer != address
+            }
+            Self::Follower { leader } => leader.as_deref() == Some(address),
+            Self::Sought { .. } | Self::Restored | Self::Leader(_) => false,
+        }
+    }
+}
+
 /// Decision of the leader about a node that announced itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Admission {

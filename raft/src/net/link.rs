@@ -152,10 +152,15 @@ impl Link {
         purpose: Purpose,
         within: Duration,
     ) -> Result<Link, LinkError> {
+        let began = Instant::now();
         let greeted = Deadline::after(within).limit(Link::greet(local, to, purpose));
         let greeted = greeted
             .await
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+
+        if let Err(_) | Ok(Err(Refusal::WrongNode { .. } | Refusal::Cluster { .. })) = greeted {
+            local.connect.doubt(&to.address, began);
+        }
 
         match greeted.map_err(|source| LinkError::unreachable(to, source))? {
             Ok(mut link) => {

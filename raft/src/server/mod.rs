@@ -214,6 +214,10 @@ impl Server {
                 here: local.id,
             });
         }
+        // A founder that knows no members asks nothing else.
+        if hello.purpose == Purpose::Founding && self.progress.was_removed(hello.from) {
+            return Err(Refusal::Removed(hello.from));
+        }
         // With these purposes the peer only learns which directory this node has.
         if matches!(hello.purpose, Purpose::Founding | Purpose::Join) {
             return Ok(());

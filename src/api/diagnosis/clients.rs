@@ -29,6 +29,15 @@ const EVERYDAY: [&str; 7] = [
     "forbidden",
 ];
 
+/// Reasons that lie with the gateway or its services, whoever the clients are.
+const OF_GATEWAY: [&str; 5] = [
+    "no_keys",
+    "no_answer",
+    "overloaded",
+    "gateway_full",
+    "not_registered",
+];
+
 /// Cause in a few words, and the remedy.
 type Explanation = (&'static str, &'static str);
 
@@ -119,6 +128,14 @@ struct Lockout<'f> {
     refused: u64,
     welcomed: u64,
     is_everyday: bool,
+    /// Whether more than a few devices are refused.
+    is_widespread: bool,
+}
+
+/// A gateway that does not know the addresses has refused clients before it looked at them.
+fn is_widespread(refused: &RefusedClients) -> bool {
+    let has_many = refused.addresses == 0 || refused.addresses >= RefusedClients::ADDRESSES_MAX;
+    OF_GATEWAY.contains(&&*refused.reason) || (has_many && refused.reason != "address_full")
 }
 
 /// One finding for each cause, whatever the number of gateways.
@@ -134,11 +151,15 @@ pub(super) fn of(facts: &Facts) -> Vec<Finding> {
         lockout.refused += main.count;
         lockout.welcomed += report.welcomed.unwrap_or(0);
         lockout.is_everyday = EVERYDAY.contains(&&*main.reason);
+        lockout.is_widespread |= is_widespread(main);
     }
 
+    let reports = facts.processes.reports();
+    let welcomed = reports.filter_map(|(_, report)| report.welcomed).sum();
     let lockouts = lockouts.into_iter();
     lockouts
-        .map(|(why, lockout)| lockout.finding(why))
+        .filter(|(_, lockout)| lockout.is_widespread || welcomed == 0)
+        .map(|(why, lockout)| lockout.finding(why, welcomed))
         .collect()
 }
 
@@ -163,21 +184,32 @@ pub(super) fn other_secrets(facts: &Facts) -> Option<Finding> {
 }
 
 impl Lockout<'_> {
-    fn finding(self, (cause, remedy): Explanation) -> Finding {
+    /// `welcomed` counts the clients of all gateways.
+    fn finding(self, (cause, remedy): Explanation, welcomed: u64) -> Finding {
         let title = format!("Clients are refused: {cause}");
-        let finding = Finding::new(Subject::Clients, CLIENTS_REFUSED, title)
-            .text(format!(
-                "In the last minute, {} refused {} for this reason, and welcomed {}.",
-                listed(self.gateways.into_iter()),
-                counted(self.refused, "attempt"),
-                counted(self.welcomed, "client"),
-            ))
-            .remedy(remedy);
+        let finding = Finding::new(Subject::Clients, CLIENTS_REFUSED, title).remedy(remedy);
+        let text = format!(
+            "In the last minute, {} refused {} for this reason, and welcomed {}.",
+            listed(self.gateways.into_iter()),
+            counted(self.refused, "attempt"),
+            counted(self.welcomed, "client"),
+        );
+        if !self.is_widespread {
+            return finding.text(format!(
+                "{text} The attempts came from one or two addresses: single devices, or a proxy \
+                 that --trusted-proxies does not name."
+            ));
+        }
 
+        let effect = match welcomed {
+            0 if !self.is_everyday => NO_NEW_CLIENTS,
+            _ if self.refused > welcomed => "Most new clients are refused",
+            _ => "Some new clients are refused",
+        };
         if self.is_everyday {
-            finding.effect("Most new clients are refused")
+            finding.text(text).effect(effect)
         } else {
-            finding.bad(NO_NEW_CLIENTS)
+            finding.text(text).bad(effect)
         }
     }
 }

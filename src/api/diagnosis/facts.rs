@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use switchboard_deadline::Deadline;
 use switchboard_wire::http::{
     Cluster, Gateway, Gateways, Member, MessageStoreReport, PushResults, ServerList, WebhookList,
@@ -35,7 +36,7 @@ pub(super) fn silence_ms(session: &Gateway) -> Option<u64> {
 
 /// Input of the diagnosis.
 #[derive(Debug)]
-pub(super) struct Facts {
+pub(crate) struct Facts {
     pub(super) cluster: Result<Cluster, ReadError>,
     pub(super) sessions: Result<Vec<Gateway>, ReadError>,
     /// Empty if the list can't be read.
@@ -49,7 +50,7 @@ pub(super) struct Facts {
 impl Facts {
     /// Reads the facts. A process that has just stopped or started seems to run and to send no
     /// report. So it is blamed only if the report stays missing.
-    pub(super) async fn read(source: &dyn Source) -> Self {
+    pub(crate) async fn read(source: &dyn Source) -> Self {
         let deadline = Deadline::after(REPEAT_WITHIN);
         let mut pause = Deadline::after(SECOND_LOOK_AFTER);
         let mut facts = Self::read_once(source).await;
@@ -148,7 +149,17 @@ impl Facts {
         cluster.is_ok_and(|it| it.loading.contains(&member.id)) && !is_silent(member)
     }
 
+    /// `false` only if a fact shows the loss. Without the list of the nodes, any confirmed process
+    /// proves a majority, and a read that was not answered proves nothing.
     pub(super) fn has_majority(&self) -> bool {
+        if let Err(error) = &self.cluster {
+            let mut reports = self.processes.reports().peekable();
+            if reports.peek().is_none() {
+                return error.status != Some(StatusCode::SERVICE_UNAVAILABLE);
+            }
+            return reports.any(|(_, it)| it.is_confirmed);
+        }
+
         let answering = self.voters().filter(|it| !is_silent(it)).count();
         self.leader().is_some() && answering >= self.quorum()
     }
@@ -167,6 +178,11 @@ impl Facts {
     pub(super) fn is_unreachable(&self, gateway: &Gateway) -> bool {
         let process = self.processes.gateway(&gateway.id);
         silence_ms(gateway).is_none() && process.is_some_and(|process| !process.answers())
+    }
+
+    /// Whether no gateway is left that could deliver a push of this process.
+    pub(super) fn reaches_no_gateway(&self) -> bool {
+        self.sessions.is_ok() && self.gateways().all(|it| self.is_unreachable(it))
     }
 
     /// Whether a process seems to run, and its report of pushes or of servers is missing.

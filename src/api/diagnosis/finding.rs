@@ -6,6 +6,7 @@ use switchboard_wire::http::{FindingLevel, ServerFinding};
 
 /// Effects that several parts of the cluster can have.
 pub(super) const NO_NEW_CLIENTS: &str = "New clients can’t connect";
+pub(super) const NOBODY: &str = "Nobody can be reached";
 pub(super) const UNREACHED: &str = "Some users can’t be reached";
 pub(super) const MAY_BE_UNREACHED: &str = "Some users may be out of reach";
 pub(super) const UNCONFIRMED: &str = "Delivery can’t be confirmed";
@@ -35,7 +36,7 @@ pub enum Subject {
     Cluster,
 }
 
-/// Current problem. Its texts are for people, and can change.
+/// Current problem. Its texts are for people, and can change. They have unusual names in quotes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
     /// Name for programs, such as `no_majority`. Later releases may add kinds.

@@ -7,8 +7,8 @@ use switchboard_wire::http::Gateway;
 use switchboard_wire::process_report::LostGateway;
 
 use super::facts::{Facts, silence_ms};
-use super::finding::{Finding, NO_NEW_CLIENTS, Subject, UNCONFIRMED, UNREACHED};
-use super::phrases::{counted, duration, number, sentence};
+use super::finding::{Finding, NO_NEW_CLIENTS, NOBODY, Subject, UNCONFIRMED, UNREACHED};
+use super::phrases::{counted, duration, number, quoted, sentence};
 use super::{NAMED_MAX, abridged};
 
 /// Kinds of findings that keep all clients of gateways out.
@@ -43,7 +43,7 @@ pub(super) fn of(facts: &Facts, no_carrier: Option<Finding>) -> Vec<Finding> {
         let none = Finding::new(Subject::Gateways, NO_GATEWAY, "No gateway runs")
             .text("No gateway is registered in the directory.")
             .remedy("Start a gateway.");
-        return vec![no_carrier.unwrap_or(none).bad("Nobody can be reached")];
+        return vec![no_carrier.unwrap_or(none).bad(NOBODY)];
     }
 
     let silent = facts.gateways().filter_map(silent).collect();
@@ -71,7 +71,7 @@ fn all_draining(facts: &Facts, no_carrier: Option<Finding>) -> Finding {
 
 fn silent(gateway: &Gateway) -> Option<Finding> {
     let late = duration(silence_ms(gateway)?);
-    let name = &gateway.id;
+    let name = quoted(&gateway.id);
     let connections = counted(gateway.connections, "connection");
 
     let finding = Finding::new(
@@ -79,7 +79,7 @@ fn silent(gateway: &Gateway) -> Option<Finding> {
         "gateway_silent",
         format!("Gateway {name} is silent"),
     )
-    .named(name)
+    .named(&gateway.id)
     .bad(UNREACHED)
     .text(format!(
         "It has not renewed its lease for {late}: its process stands still or has no network. \
@@ -102,12 +102,12 @@ pub(super) fn unreachable(facts: &Facts, others: &[Finding]) -> Vec<Finding> {
         .gateways()
         .filter(|it| facts.is_unreachable(it) && !is_named(it));
     let findings = gateways.map(|gateway| {
-        let name = &gateway.id;
+        let name = quoted(&gateway.id);
         let title = format!("Gateway {name} does not answer at its peer address");
         let connections = counted(gateway.connections, "connection");
 
         Finding::new(Subject::Gateways, UNREACHABLE, title)
-            .named(name)
+            .named(&gateway.id)
             .bad(UNREACHED)
             .text(format!(
                 "It has a session with {connections}, but {asker} gets no answer from it. Pushes \
@@ -121,9 +121,12 @@ pub(super) fn unreachable(facts: &Facts, others: &[Finding]) -> Vec<Finding> {
     abridged(findings.collect(), NAMED_MAX, "gateways")
 }
 
-/// Gateways that were lost. Each node remembers the losses since its own start.
+/// Gateways that were lost. Each node remembers the losses since its own start. The memory of a
+/// node that is cut off counts only if no majority knows better.
 pub(super) fn lost(facts: &Facts) -> Vec<Finding> {
-    let reports = facts.processes.reports().filter(|(_, it)| it.is_confirmed);
+    let has_majority = facts.has_majority();
+    let reports = facts.processes.reports();
+    let reports = reports.filter(|(_, it)| it.is_confirmed || !has_majority);
     let mut losses: Vec<_> = reports.flat_map(|(_, it)| &it.lost_gateways).collect();
 
     // The newest loss of a gateway comes first, and of its reports the most current one.
@@ -147,7 +150,7 @@ pub(super) fn lost(facts: &Facts) -> Vec<Finding> {
 fn of_loss(loss: &LostGateway) -> Option<Finding> {
     let title = format!(
         "Gateway {} was lost {} ago",
-        loss.name,
+        quoted(&loss.name),
         duration(loss.age_ms)
     );
     let finding = Finding::new(Subject::Gateways, "gateway_lost", title)

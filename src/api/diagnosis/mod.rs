@@ -8,6 +8,8 @@
 //! Invariants:
 //! - No read needs a majority.
 //! - A fact that can't be read is a finding, unless the key may not read it.
+//! - A finding claims only what the facts show.
+//! - Names from outside enter a sentence only through `phrases::quoted`.
 //! - One fault has one finding, and a fleet gets no more findings than a few processes.
 //!
 //! The facts are read with the key of the caller. So a diagnosis shows nothing that the caller
@@ -33,9 +35,10 @@ use serde::{Deserialize, Serialize};
 use switchboard_runtime::clock;
 use switchboard_wire::http::FindingLevel;
 
-use facts::{Facts, silence_ms};
+pub(crate) use facts::Facts;
+use facts::silence_ms;
 pub use finding::{Finding, NO_WRITES, Subject};
-use phrases::{counted, duration, sentence};
+use phrases::{counted, duration, inert, sentence};
 pub use phrases::{node_name, with_hosts};
 pub(crate) use processes::OWN_REPORT;
 pub use processes::{Process, ProcessList, ProcessRole};
@@ -61,13 +64,9 @@ pub struct Diagnosis {
 }
 
 impl Diagnosis {
-    /// Reads the facts, and judges them. With silent processes, that takes some seconds.
-    pub(crate) async fn of(source: &dyn Source) -> Self {
-        Self::of_facts(Facts::read(source).await)
-    }
-
-    fn of_facts(facts: Facts) -> Self {
-        let findings = judge(&facts);
+    /// Judges the facts.
+    pub(crate) fn of(facts: &Facts) -> Self {
+        let findings = judge(facts);
         let fine = if facts.sessions.is_ok() {
             "Everybody can be reached"
         } else {
@@ -84,7 +83,7 @@ impl Diagnosis {
             level: findings.first().map(|finding| finding.level),
             headline,
             findings,
-            processes: facts.processes,
+            processes: facts.processes.clone(),
         }
     }
 }
@@ -122,7 +121,11 @@ fn of_sessions(facts: &Facts) -> (Vec<Finding>, Vec<Finding>) {
 fn without_majority(facts: &Facts) -> Vec<Finding> {
     let (gateways, mut fleet) = of_sessions(facts);
     fleet.retain(|finding| finding.kind != "silent");
-    [nodes::of(facts), gateways, fleet, pushes::delivery(facts)].concat()
+
+    let mut findings = [nodes::of(facts), gateways, fleet, pushes::delivery(facts)].concat();
+    findings.extend(gateways::unreachable(facts, &findings));
+    findings.extend(gateways::lost(facts));
+    findings
 }
 
 fn with_majority(facts: &Facts) -> Vec<Finding> {
@@ -191,7 +194,7 @@ fn of_webhooks(facts: &Facts) -> Vec<Finding> {
         );
         Some(
             Finding::new(Subject::Webhooks, "webhook_failing", title)
-                .text(sentence(&failing.error)),
+                .text(sentence(&inert(&failing.error))),
         )
     });
     abridged(findings.collect(), NAMED_MAX, "webhooks")

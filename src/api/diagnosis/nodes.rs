@@ -5,9 +5,9 @@ use switchboard_wire::http::Member;
 use switchboard_wire::process_report::StalledPart;
 
 use super::facts::{Facts, is_silent};
-use super::finding::{Finding, NO_NEW_CLIENTS, NO_WRITES, Subject};
-use super::phrases::{counted, listed, node_name, sentence, size};
-use super::store;
+use super::finding::{Finding, NO_NEW_CLIENTS, NO_WRITES, NOBODY, Subject, UNCONFIRMED};
+use super::phrases::{counted, enumerated, node_name, sentence, size};
+use super::{pushes, store};
 
 /// Kind of the finding that too few nodes answer.
 pub(super) const NO_MAJORITY: &str = "no_majority";
@@ -30,6 +30,7 @@ pub(super) fn of(facts: &Facts) -> Vec<Finding> {
         return findings;
     }
 
+    findings.extend(unknown(facts));
     findings.extend(no_writes(facts));
     findings.extend(store::of(facts));
     findings.extend(silent_nodes(facts, &silent));
@@ -66,40 +67,68 @@ fn restart(silent: &[&Member]) -> String {
     let names = silent
         .iter()
         .map(|it| format!("node {} ({})", it.id, it.peer));
-    let names: Vec<String> = names.collect();
-    format!("Start {} again.", listed(names.iter().map(String::as_str)))
+    format!("Start {} again.", enumerated(names))
+}
+
+/// The directory works, but this process can't read the state of its nodes.
+fn unknown(facts: &Facts) -> Option<Finding> {
+    let error = facts.cluster.as_ref().err();
+    let error = error.filter(|error| !error.is_withheld())?;
+
+    let title = "The state of the directory nodes is not known";
+    let finding = Finding::new(Subject::Nodes, "nodes_unknown", title)
+        .effect(UNCONFIRMED)
+        .text(sentence(&error.message));
+    Some(finding.remedy("Ask another process, and check the network path to the nodes."))
 }
 
 fn lost_majority(facts: &Facts, silent: &[&Member]) -> Finding {
-    let finding = Finding::new(Subject::Nodes, NO_MAJORITY, "The directory has no majority")
-        .bad(NO_NEW_CLIENTS);
+    let effect = if facts.reaches_no_gateway() {
+        NOBODY
+    } else {
+        NO_NEW_CLIENTS
+    };
+    let finding = |title| Finding::new(Subject::Nodes, NO_MAJORITY, title).bad(effect);
     let cluster = match &facts.cluster {
         Ok(cluster) => cluster,
         Err(error) => {
-            let why = sentence(&error.message);
-            return finding
-                .text(format!("No directory node answers this process. {why}"))
+            return finding("No directory node answers this process")
+                .text(sentence(&error.message))
                 .remedy("Start the nodes, or repair the network between them and this process.");
         }
     };
 
     let answering = facts.voters().filter(|it| !is_silent(it)).count();
     let voters = counted(facts.voters().count() as u64, "directory node");
-    let stored = store::is_embedded(facts).then_some(" Stored pushes fail.");
+    let quorum = facts.quorum();
+    let (title, verdict) = if answering < quorum {
+        (
+            "The directory has no majority",
+            format!("and {quorum} must"),
+        )
+    } else {
+        (
+            "The directory has no leader",
+            String::from("but none leads"),
+        )
+    };
+
     let remedy = if !cluster.loading.is_empty() {
         String::from("Nodes load their state, and can lead only after that. Restart none of them.")
-    } else if silent.is_empty() {
+    } else if answering >= quorum || silent.is_empty() {
         String::from("Wait for the election. If no node wins, check the network between the nodes.")
     } else {
         restart(silent)
     };
 
-    finding.remedy(remedy).text(format!(
-        "{answering} of {voters} answer here, and {} must. Connected users still get their pushes, \
-         and answers show the last known state.{}",
-        facts.quorum(),
-        stored.unwrap_or_default()
-    ))
+    let sentences = [
+        Some(format!("{answering} of {voters} answer here, {verdict}.")),
+        Some(String::from("Answers show the last known state.")),
+        pushes::without_majority(facts),
+        store::is_embedded(facts).then(|| String::from("Stored pushes fail.")),
+    ];
+    let text = Vec::from_iter(sentences.into_iter().flatten()).join(" ");
+    finding(title).remedy(remedy).text(text)
 }
 
 /// A majority that answers heartbeats, and makes no changes.
@@ -142,7 +171,7 @@ fn silent_nodes(facts: &Facts, silent: &[&Member]) -> Option<Finding> {
     let effect = if working_voters(facts) < facts.quorum() {
         String::new()
     } else {
-        String::from("Clients are not affected now. ")
+        String::from("The other nodes have a majority. ")
     };
 
     let finding = Finding::new(Subject::Nodes, "node_silent", title);

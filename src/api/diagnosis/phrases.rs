@@ -25,8 +25,41 @@ pub(crate) fn counted(count: u64, noun: &str) -> String {
     format!("{} {noun}{plural}", number(count))
 }
 
-/// Distinct names, such as `a, b, c and 7 more`.
+/// Name from outside as a part of a sentence. Unless it is one plain word, it stands in quotes and
+/// with escapes, so that it can't pass for our words or for a command.
+pub(crate) fn quoted(name: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_.:/@*[]".contains(c);
+    if !name.is_empty() && name.chars().all(is_plain) {
+        return name.to_owned();
+    }
+    inert(&format!("{name:?}"))
+}
+
+/// Message with parts from outside, without the backticks that mark our commands.
+pub(crate) fn inert(message: &str) -> String {
+    message.replace('`', "\\u{60}")
+}
+
+/// Process in a report, such as `gateway gw-1`, with its name [`quoted`].
+pub(super) fn process(text: &str) -> String {
+    match text.strip_prefix("gateway ") {
+        Some(name) => format!("gateway {}", quoted(name)),
+        None => inert(text),
+    }
+}
+
+/// Distinct processes in reports, as a list.
+pub(crate) fn processes<'a>(all: impl Iterator<Item = &'a str>) -> String {
+    enumerated(all.map(process))
+}
+
+/// Distinct names from outside, as a list.
 pub(crate) fn listed<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    enumerated(names.map(quoted))
+}
+
+/// Distinct phrases, such as `a, b, c and 7 more`.
+pub(super) fn enumerated(names: impl Iterator<Item = String>) -> String {
     let names = Vec::from_iter(names.collect::<BTreeSet<_>>());
     match names.split_at_checked(NAMES_MAX) {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),

@@ -4,6 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use switchboard_wire::process_report::{ProcessReport, StalledPart};
 
+use super::phrases::quoted;
+
 /// Path at which a process reports only itself.
 pub(crate) const OWN_REPORT: &str = "/v1/cluster/processes?local=true";
 
@@ -54,7 +56,7 @@ impl Process {
     pub(super) fn name(&self) -> String {
         match self.role {
             ProcessRole::Directory => format!("node {}", self.id),
-            ProcessRole::Gateway => format!("gateway {}", self.id),
+            ProcessRole::Gateway => format!("gateway {}", quoted(&self.id)),
         }
     }
 }

@@ -12,7 +12,8 @@ use super::facts::Facts;
 use super::finding::{
     Finding, MAY_BE_UNREACHED, STORED_PUSHES_FAIL, Subject, UNCONFIRMED, UNREACHED,
 };
-use super::phrases::{counted, duration, listed, sentence};
+use super::phrases::{counted, duration, listed, process, processes, quoted, sentence};
+use super::processes::Process;
 
 /// Age up to which a failure describes the present, in ms.
 const NOW_MS: u64 = 60_000;
@@ -101,15 +102,15 @@ fn failing_servers(
 }
 
 fn of_failure(session: &Gateway, failure: &FailingGateway) -> Finding {
-    let name = &session.id;
-    let from = &failure.process;
-    let (subject, kind, check) = match &session.carrier {
+    let name = quoted(&session.id);
+    let from = process(&failure.process);
+    let (subject, kind, check) = match session.carrier.as_deref().map(quoted) {
         None => (
             Subject::Gateways,
             "gateway",
             format!("{from} reaches its peer address or its deliver_url"),
         ),
-        Some(carrier) if *from == format!("gateway {carrier}") => (
+        Some(carrier) if from == format!("gateway {carrier}") => (
             Subject::Servers,
             "server",
             format!("it reaches its carrier {carrier}"),
@@ -141,7 +142,7 @@ fn of_failure(session: &Gateway, failure: &FailingGateway) -> Finding {
         titled("failed").effect(MAY_BE_UNREACHED)
     };
     finding
-        .named(name)
+        .named(&session.id)
         .text(format!(
             "{} in a row failed. The latest, {} ago from {from}, {cause}. The {kind} has {}.",
             counted(failure.pushes, "push"),
@@ -221,7 +222,7 @@ fn total(pushes: &PushResults, ms: u64, result: fn(&PushCounts) -> u64) -> u64 {
 pub(super) fn outages(pushes: &PushResults, is_store_named: bool) -> Vec<Finding> {
     let recent = || pushes.outages.iter().filter(|it| it.age_ms < OUTAGE_MS);
     let of = |cause| -> Vec<&PushOutage> { recent().filter(|it| it.cause == cause).collect() };
-    let names = |outages: &[&PushOutage]| listed(outages.iter().map(|it| &*it.process));
+    let names = |outages: &[&PushOutage]| processes(outages.iter().map(|it| &*it.process));
     let finding = |title: String| Finding::new(Subject::Cluster, "pushes_unavailable", title);
     let mut findings = Vec::new();
 
@@ -302,9 +303,37 @@ pub(super) fn failed(
         "{} failed in the last minute",
         share(pushes, failed + unavailable)
     );
-    let text = "No gateway or server fails now. The senders got an error, or the outcome `failed` \
-                or `partial`.";
-    Some(Finding::new(Subject::Cluster, "pushes_failed", title).text(text))
+    let text = "The senders got an error, or the outcome `failed` or `partial`.";
+    let finding = Finding::new(Subject::Cluster, "pushes_failed", title).text(text);
+
+    let lately = |result| total(pushes, OUTAGE_MS, result);
+    let is_lasting = lately(|it| it.failed) > MISSED_USUALLY.max(lately(|it| it.delivered));
+    Some(if is_lasting {
+        finding.effect("Most pushes fail")
+    } else {
+        finding
+    })
+}
+
+/// Sentence about the pushes of the last minute, for a cluster without a majority.
+pub(super) fn without_majority(facts: &Facts) -> Option<String> {
+    let pushes = facts.pushes.as_ref().ok()?;
+    let failed = total(pushes, NOW_MS, |it| it.failed + it.unavailable);
+    if failed > 0 {
+        return Some(format!(
+            "{} failed in the last minute.",
+            share(pushes, failed)
+        ));
+    }
+
+    let answers = |it: &Gateway| {
+        facts
+            .processes
+            .gateway(&it.id)
+            .is_some_and(Process::answers)
+    };
+    let do_all_answer = facts.gateways().next().is_some() && facts.gateways().all(answers);
+    do_all_answer.then(|| String::from("The gateways answer, and still deliver pushes."))
 }
 
 /// Part of the pushes that had a receiver, such as `3 of 90 pushes`.
@@ -329,7 +358,7 @@ pub(super) fn unknown(facts: &Facts) -> Option<Finding> {
         Err(error) => return Some(finding.text(sentence(&error.message))),
     };
 
-    let names = listed(missing.iter().copied());
+    let names = processes(missing.iter().copied());
     let text = format!(
         "No report came from {names}, so the pushes that services send there are not seen."
     );

@@ -4,7 +4,7 @@ use switchboard_wire::http::{EndedServer, ServerEndCause};
 
 use super::facts::Facts;
 use super::finding::{Finding, MAY_BE_UNREACHED, Subject, UNCONFIRMED, UNREACHED};
-use super::phrases::{listed, sentence};
+use super::phrases::{processes, sentence};
 use super::pushes::check_path;
 
 /// Kinds of findings that prove that pushes don't arrive.
@@ -58,7 +58,7 @@ pub(super) fn unreported(facts: &Facts) -> Option<Finding> {
         return None;
     }
 
-    let names = listed(missing.into_iter());
+    let names = processes(missing.into_iter());
     let finding = Finding::new(
         Subject::Cluster,
         "unreported",

@@ -6,8 +6,8 @@
 
 use axum::Router;
 use axum::extract::Request;
-use axum::http::Uri;
 use axum::http::uri::PathAndQuery;
+use axum::http::{Method, Uri};
 use tower_service::Service;
 
 use crate::rule::is_goim_path;
@@ -18,7 +18,7 @@ pub(crate) fn in_every_spelling(routes: Router) -> Router {
     routes.fallback(move |mut request: Request| {
         let mut routes = usual.clone();
         async move {
-            if let Some(uri) = usual_spelling(request.uri()) {
+            if let Some(uri) = usual_spelling(request.method(), request.uri()) {
                 *request.uri_mut() = uri;
             }
             routes.call(request).await
@@ -27,10 +27,13 @@ pub(crate) fn in_every_spelling(routes: Router) -> Router {
 }
 
 /// URI with the normalised path; `None` if the path is normalised already.
-fn usual_spelling(uri: &Uri) -> Option<Uri> {
+fn usual_spelling(method: &Method, uri: &Uri) -> Option<Uri> {
     let decoded = decode(uri.path());
     let mut path = format!("/{}", decoded.trim_matches('/'));
-    if is_goim_path(&path) && decoded.ends_with('/') {
+
+    // An empty position must not turn the deletion of one message into that of its stream.
+    let lacks_position = method == Method::DELETE && path.ends_with("/messages");
+    if (lacks_position || is_goim_path(&path)) && decoded.ends_with('/') {
         path.push('/');
     }
     if path == uri.path() {
@@ -77,8 +80,9 @@ mod tests {
 
     #[test]
     fn a_path_has_one_usual_spelling_and_names_keep_theirs() {
-        let respelt =
-            |path: &str| usual_spelling(&path.parse().unwrap()).map(|uri| uri.to_string());
+        let respelt = |path: &str| {
+            usual_spelling(&Method::GET, &path.parse().unwrap()).map(|uri| uri.to_string())
+        };
         for [path, usual] in [
             ["/v1/users%3Alookup", "/v1/users:lookup"],
             ["/v1/users%3alookup/?a=%3A", "/v1/users:lookup?a=%3A"],

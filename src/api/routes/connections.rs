@@ -8,7 +8,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use serde_json::value::RawValue;
 use switchboard_directory::Role;
-use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
+use switchboard_directory::{ConnectionId, ConnectionNames, Epoch, Revision, scope};
 use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
 use switchboard_runtime::clock;
 use switchboard_wire::http::{ConnectionBody, ConnectionList, ErrorCode};
@@ -26,8 +26,11 @@ use crate::{Api, ApiLimits, Error};
 /// Default number of connections per page.
 const PAGE: usize = 100;
 
-/// Connections examined in one step of a search.
-const STEP: usize = 1000;
+/// Connections that one step of a search passes at most, under one lock.
+const SKIPPED_MAX: usize = 4096;
+
+/// Connections that the step then unpacks.
+const STEP: usize = 16;
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
@@ -183,6 +186,8 @@ fn meta(text: Option<&str>) -> Box<RawValue> {
 #[derive(Debug)]
 struct ConnectionFilter {
     tenant: Tenant,
+    /// Start of all stored names of the app.
+    app_prefix: Arc<str>,
     user: Option<Arc<str>>,
     /// Start of the user id, as [`folded`] returns it.
     search: Option<String>,
@@ -202,6 +207,7 @@ impl ConnectionFilter {
     fn from_query(tenant: &Tenant, query: &Query, limits: &ApiLimits) -> Result<Self, Error> {
         Ok(Self {
             tenant: tenant.clone(),
+            app_prefix: tenant.stored(""),
             user: query
                 .text("user")
                 .map(|user| tenant.user(user))
@@ -228,15 +234,26 @@ impl ConnectionFilter {
     }
 
     fn matches(&self, found: &LocatedConnection) -> bool {
-        let allows = |wanted: Option<&str>, value: &str| wanted.is_none_or(|text| text == value);
-        let user = &found.connection.user;
-        let search = self.search.as_deref();
+        let names = ConnectionNames {
+            user: found.connection.user.as_bytes(),
+            device: found.connection.device.as_bytes(),
+        };
+        self.wants(names) && allows(self.gateway.as_deref(), found.session.gateway.as_bytes())
+    }
 
-        self.tenant.owns(user)
+    /// Whether the filter admits a connection at some gateway. Most searches end at a few bytes.
+    fn wants(&self, ConnectionNames { user, device }: ConnectionNames<'_>) -> bool {
+        let search = self.search.as_deref();
+        let may_match = |name| search.is_none_or(|start| may_begin_with(name, start));
+        let matches = |user| {
+            self.tenant.owns(user)
+                && search.is_none_or(|start| begins_with(scope::bare(user), start))
+        };
+
+        allows(self.device.as_deref(), device)
             && allows(self.user.as_deref(), user)
-            && search.is_none_or(|start| begins_with(scope::bare(user), start))
-            && allows(self.gateway.as_deref(), &found.session.gateway)
-            && allows(self.device.as_deref(), &found.connection.device)
+            && without_prefix(user, &self.app_prefix).is_some_and(may_match)
+            && str::from_utf8(user).is_ok_and(matches)
     }
 
     async fn page(
@@ -309,6 +326,14 @@ impl ConnectionFilter {
         let step = if is_unfiltered { self.limit + 1 } else { STEP };
 
         let next = 'scan: loop {
+            if !is_unfiltered {
+                first.get_or_insert_with(|| view.revision());
+                let budget = SKIPPED_MAX.min(scan_max - scanned);
+                let skipped = view.seek(after, budget, &|names| self.wants(names));
+                after = skipped.last.or(after);
+                scanned += skipped.count;
+            }
+
             let AtRevision { value, revision } = view.scan(after, step);
             first.get_or_insert(revision);
             scanned += value.len();
@@ -342,9 +367,28 @@ impl ConnectionFilter {
     }
 }
 
+fn allows(wanted: Option<&str>, value: &[u8]) -> bool {
+    wanted.is_none_or(|text| text.as_bytes() == value)
+}
+
+/// Like `strip_prefix`, which would call `memcmp` for an empty prefix, too.
+fn without_prefix<'a>(name: &'a [u8], prefix: &str) -> Option<&'a [u8]> {
+    if prefix.is_empty() {
+        return Some(name);
+    }
+    name.strip_prefix(prefix.as_bytes())
+}
+
 /// Characters of a text in lower case, without the spaces at its start.
 fn folded(text: &str) -> impl Iterator<Item = char> {
     text.trim_start().chars().flat_map(char::to_lowercase)
+}
+
+/// Whether the printable ASCII characters at the start of a user id agree with a folded start.
+fn may_begin_with(user: &[u8], start: &str) -> bool {
+    let printable = user.iter().take_while(|byte| byte.is_ascii_graphic());
+    let mut pairs = printable.zip(start.bytes());
+    pairs.all(|(byte, wanted)| byte.to_ascii_lowercase() == wanted)
 }
 
 /// Whether the folded form of a user id has this start.

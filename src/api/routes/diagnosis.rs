@@ -1,15 +1,15 @@
 //! Routes for the diagnosis of the cluster and of a user.
 //!
 //! A diagnosis reads other routes of this process with the key of its caller. So it shows nothing
-//! that the caller could not read there.
+//! that the caller could not read there. Concurrent callers with one key share a survey.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::handler::Handler;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -22,7 +22,8 @@ use super::{
     bans, gateways, message_rules, process, processes, push_stats, servers, user_topics, users,
     webhooks,
 };
-use crate::diagnosis::{Diagnosis, ReadError, Source, UserDiagnosis, UserFacts};
+use crate::context::Credentials;
+use crate::diagnosis::{Diagnosis, Facts, ReadError, Source, UserDiagnosis, UserFacts};
 use crate::extract::caller::Caller;
 use crate::extract::request::{RequestId, Segment};
 use crate::middleware::access::credentials::X_API_KEY;
@@ -83,7 +84,8 @@ static SOURCES: LazyLock<RouteTable> = LazyLock::new(|| {
 /// `GET /v1/diagnosis`
 async fn of_cluster(State(api): State<Api>, caller: Caller, request: Request) -> Response {
     let source = OwnRoutes::new(&api, &caller, request);
-    answer::json(StatusCode::OK, &Diagnosis::of(&source).await)
+    let facts = source.survey().await;
+    answer::json(StatusCode::OK, &Diagnosis::of(&facts))
 }
 
 /// `GET /v1/users/{user}/diagnosis`
@@ -96,7 +98,7 @@ async fn of_user(
     caller.tenant.user(user.text())?;
     let source = OwnRoutes::new(&api, &caller, request);
 
-    let read = UserFacts::read(&source, user.text()).await;
+    let read = UserFacts::read(&source, user.text(), source.survey()).await;
     let facts = read.map_err(|error| Error::new(ErrorCode::Unavailable, error.message))?;
     let close_code = match facts.unexplained_end() {
         Some(end) => close_code(&api, end).await,
@@ -122,47 +124,62 @@ async fn close_code(api: &Api, end: &LastEnd) -> Option<u16> {
 }
 
 /// Routes of this process, as one caller may read them.
-struct OwnRoutes<'a> {
-    api: &'a Api,
-    /// Key and app of the caller.
-    headers: HeaderMap,
-    trust: Option<TrustedProcess>,
+#[derive(Clone)]
+struct OwnRoutes {
+    api: Api,
+    credentials: Credentials,
 }
 
-impl<'a> OwnRoutes<'a> {
-    fn new(api: &'a Api, caller: &Caller, request: Request) -> Self {
+impl OwnRoutes {
+    fn new(api: &Api, caller: &Caller, request: Request) -> Self {
         let (parts, _) = request.into_parts();
-        let mut headers = HeaderMap::new();
+        let mut headers = Vec::new();
         for name in [header::AUTHORIZATION, X_API_KEY] {
             for value in parts.headers.get_all(&name) {
-                headers.append(&name, value.clone());
+                headers.push((name.clone(), value.clone()));
             }
         }
 
         if caller.tenant.is_named() {
             let app = caller.tenant.app().unwrap_or(DEFAULT_APP);
             let app = HeaderValue::from_str(app).expect("the id of an app is visible ASCII");
-            headers.insert(APP_HEADER, app);
+            headers.push((HeaderName::from_static(APP_HEADER), app));
         }
+
+        let is_trusted = parts.extensions.get::<TrustedProcess>().is_some();
         Self {
-            api,
-            headers,
-            trust: parts.extensions.get().copied(),
+            api: api.clone(),
+            credentials: Credentials {
+                headers,
+                is_trusted,
+            },
         }
+    }
+
+    async fn survey(&self) -> Arc<Facts> {
+        let source = self.clone();
+        let read = async move { Arc::new(Facts::read(&source).await) };
+        let surveys = &self.api.surveys.of_cluster;
+        surveys.read(self.credentials.clone(), read).await
     }
 
     async fn answer(&self, path: &str) -> Result<Bytes, ReadError> {
         let request = Request::get(path).body(Body::empty());
         let mut request = request.map_err(ReadError::unanswered)?;
-        request.headers_mut().clone_from(&self.headers);
-        if let Some(trust) = self.trust {
-            request.extensions_mut().insert(trust);
+        let headers = self.credentials.headers.iter().cloned();
+        request.headers_mut().extend(headers);
+        // The selected app may be disabled.
+        if path.contains("all_apps=true") {
+            request.headers_mut().remove(APP_HEADER);
+        }
+        if self.credentials.is_trusted {
+            request.extensions_mut().insert(TrustedProcess);
         }
 
         // Only audited routes use the id.
         let id = RequestId(HeaderValue::from_static("diagnosis"));
         let routes = SOURCES.at(request.uri().path());
-        let response = access::check(self.api, &SOURCES, routes, &id, request).await;
+        let response = access::check(&self.api, &SOURCES, routes, &id, request).await;
 
         let status = response.status();
         let body = to_bytes(response.into_body(), usize::MAX).await;
@@ -170,8 +187,17 @@ impl<'a> OwnRoutes<'a> {
     }
 }
 
-impl Source for OwnRoutes<'_> {
+impl Source for OwnRoutes {
     fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Bytes, ReadError>> {
-        Box::pin(self.answer(path))
+        if !path.starts_with("/v1/servers") {
+            return Box::pin(self.answer(path));
+        }
+
+        // This list asks all processes, too.
+        let key = (self.credentials.clone(), path.to_owned());
+        let source = self.clone();
+        let path = path.to_owned();
+        let read = async move { source.answer(&path).await };
+        Box::pin(self.api.surveys.of_servers.read(key, read))
     }
 }

@@ -172,6 +172,7 @@ fn rule(
         users: Vec::new(),
         retention: Retention::DEFAULT,
         is_preset: false,
+        unconfirmed_after_s: None,
     });
     rule.is_preset = false;
 
@@ -193,7 +194,43 @@ fn rule(
         age_s: limit("age_s", body.age_s, &RETAINED_AGE_S)?.unwrap_or(kept.age_s),
         bytes: limit("bytes", body.bytes, &RETAINED_BYTES)?.unwrap_or(kept.bytes),
     };
+    rule.unconfirmed_after_s = report_delay(&rule, body.unconfirmed_after_s, current)?;
     Ok(rule)
+}
+
+/// Value of `unconfirmed_after_s` for a rule. If the body has none, no inbox loses its events.
+fn report_delay(
+    rule: &MessageRule,
+    wanted: Option<u64>,
+    current: &MessageRules,
+) -> Result<Option<u32>, Error> {
+    let kept = || {
+        rule.unconfirmed_after_s
+            .or_else(|| current.displaced_report_delay(rule))
+    };
+    let delay_s = match wanted {
+        Some(0) => None,
+        Some(_) if rule.users.is_empty() => {
+            let why =
+                "unconfirmed_after_s: only inboxes are confirmed, and the rule has no `users`";
+            return Err(Error::bad_request(why));
+        }
+        None if rule.users.is_empty() => None,
+        _ => wanted.or_else(|| kept().map(u64::from)),
+    };
+
+    let age_s = rule.retention.age_s;
+    let below_age = |delay_s: u64| {
+        let valid = u32::try_from(delay_s)
+            .ok()
+            .filter(|delay_s| *delay_s < age_s);
+        valid.ok_or_else(|| {
+            Error::bad_request(format!(
+                "unconfirmed_after_s: {delay_s} is not below age_s, which is {age_s}; lower it, or turn it off with 0"
+            ))
+        })
+    };
+    delay_s.map(below_age).transpose()
 }
 
 /// Checks an optional number of a rule.
@@ -222,6 +259,7 @@ fn details(rule: &MessageRule) -> MessageRuleDetails {
         count: rule.retention.count,
         age_s: rule.retention.age_s,
         bytes: rule.retention.bytes,
+        unconfirmed_after_s: rule.unconfirmed_after_s,
     }
 }
 

@@ -104,12 +104,7 @@ async fn of_gateways(api: &Api, own: &Process) -> Vec<Process> {
 }
 
 async fn of_gateway(api: &Api, live: &SessionLoad) -> Process {
-    let SessionLoad { epoch, session, .. } = live;
-    let within = api.limits.gateway_timeout;
-    let asked = api
-        .backend
-        .ask_gateway(*epoch, session, GatewayAsk::Report, within);
-
+    let asked = reports::of_gateway(api, live, GatewayAsk::Report);
     let (version, report) = if let Some(GatewayAnswer::Report { version, report }) = asked.await {
         (Some(version), Some(*report))
     } else {
@@ -117,7 +112,7 @@ async fn of_gateway(api: &Api, live: &SessionLoad) -> Process {
     };
     Process {
         role: ProcessRole::Gateway,
-        id: session.gateway.to_string(),
+        id: live.session.gateway.to_string(),
         version,
         report,
     }

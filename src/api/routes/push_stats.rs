@@ -8,7 +8,7 @@ use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
 use futures_util::future::{join, join_all};
-use switchboard_directory::{Epoch, Role, Session};
+use switchboard_directory::Role;
 use switchboard_push::view::SessionLoad;
 use switchboard_wire::http::{FailingGateway, PushResults, PushStats};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
@@ -74,11 +74,11 @@ async fn of_gateways(api: &Api) -> Vec<Report> {
     let sessions = api.backend.view().sessions().value;
 
     let mut asked = Vec::new();
-    for SessionLoad { epoch, session, .. } in &sessions {
-        let name = format!("gateway {}", session.gateway);
-        if session.addresses.peer.is_some() && *name != *api.audit.name {
+    for live in &sessions {
+        let name = format!("gateway {}", live.session.gateway);
+        if live.session.addresses.peer.is_some() && *name != *api.audit.name {
             asked.push(async move {
-                let results = of_gateway(api, *epoch, session).await;
+                let results = of_gateway(api, live).await;
                 Report { name, results }
             });
         }
@@ -86,9 +86,8 @@ async fn of_gateways(api: &Api) -> Vec<Report> {
     join_all(asked).await
 }
 
-async fn of_gateway(api: &Api, epoch: Epoch, session: &Session) -> Option<PushResults> {
-    let within = api.limits.gateway_timeout;
-    let ask = |ask| api.backend.ask_gateway(epoch, session, ask, within);
+async fn of_gateway(api: &Api, live: &SessionLoad) -> Option<PushResults> {
+    let ask = |ask| reports::of_gateway(api, live, ask);
     let GatewayAnswer::PushStats(stats) = ask(GatewayAsk::PushStats).await? else {
         return None;
     };

@@ -47,7 +47,7 @@ pub(crate) async fn relay(api: &Api, query: &Query, uri: &Uri) -> Result<Option<
 
     let ways = api.backend.nodes().map(|nodes| nodes.of(member));
     let mut why = String::from("it has no address");
-    for NodeApi { url, http } in ways.unwrap_or_default() {
+    for NodeApi { url, http, .. } in ways.unwrap_or_default() {
         let url = format!("{url}{}?{others}", uri.path());
         match http
             .stream(&url, HeaderMap::new(), RELAYED_WITHIN, RELAYED_WITHIN)

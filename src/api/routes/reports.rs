@@ -1,10 +1,16 @@
-//! Reports that a handler collects from the other directory nodes.
+//! Reports that a handler collects from the other processes. Concurrent callers share each request.
+
+use std::mem::discriminant;
+use std::sync::Arc;
+use std::time::Duration;
 
 use axum::http::{HeaderMap, Method};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
+use switchboard_push::view::SessionLoad;
 use switchboard_wire::http::Member;
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
 use super::process;
 use crate::Api;
@@ -46,15 +52,40 @@ pub(super) async fn of_node<T: DeserializeOwned>(
     member: &Member,
     path: &str,
 ) -> Option<T> {
-    for NodeApi { url, http } in api.backend.nodes()?.of(member) {
+    let ways = api.backend.nodes()?.of(member);
+    let asked = ask(ways, path.to_owned(), api.limits.gateway_timeout);
+    let shared = api
+        .surveys
+        .of_nodes
+        .read((member.id, path.to_owned()), asked);
+    serde_json::from_slice(&shared.await?).ok()
+}
+
+async fn ask(ways: Vec<NodeApi>, path: String, within: Duration) -> Option<Bytes> {
+    for NodeApi { url, http, .. } in ways {
         let url = format!("{url}{path}");
-        let within = api.limits.gateway_timeout;
         if let Ok(answer) = http
             .request(Method::GET, &url, HeaderMap::new(), Bytes::new(), within)
             .await
         {
-            return serde_json::from_slice(&answer.body).ok();
+            return Some(answer.body);
         }
     }
     None
+}
+
+/// Asks a gateway for a report that has no parameters.
+pub(super) async fn of_gateway(
+    api: &Api,
+    live: &SessionLoad,
+    ask: GatewayAsk,
+) -> Option<GatewayAnswer> {
+    let epoch = live.epoch;
+    let key = (epoch, discriminant(&ask));
+    let session = Arc::clone(&live.session);
+    let backend = Arc::clone(&api.backend);
+    let within = api.limits.gateway_timeout;
+
+    let asked = async move { backend.ask_gateway(epoch, &session, ask, within).await };
+    api.surveys.of_gateways.read(key, asked).await
 }

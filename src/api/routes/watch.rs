@@ -38,7 +38,7 @@ use crate::{Api, Error, Feed, FeedError, FeedItem, FeedRequest, marks};
 use filters::Filters;
 
 /// Types of changes.
-pub(crate) const TYPES: [&str; 15] = [
+pub(crate) const TYPES: [&str; 16] = [
     "user.online",
     "user.offline",
     "connection.opened",
@@ -54,6 +54,7 @@ pub(crate) const TYPES: [&str; 15] = [
     "member.left",
     "topic.occupied",
     "topic.vacated",
+    FeedRequest::INBOX_TYPE,
 ];
 
 /// Maximum length of the filter for topics, in bytes: the longest name with an escape before each

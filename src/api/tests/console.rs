@@ -70,10 +70,10 @@ async fn the_policy_allows_the_address_of_a_gateway_and_no_other() {
     for (client, end) in [
         (
             "wss://gw.example:8443/ws",
-            "connect-src 'self' wss://gw.example:8443",
+            "connect-src wss://gw.example:8443",
         ),
-        ("wss://other.example/ws", "connect-src 'self'"),
-        ("*", "connect-src 'self'"),
+        ("wss://other.example/ws", "connect-src 'none'"),
+        ("*", "connect-src 'none'"),
     ] {
         let page = api.get(&format!("/?client={client}")).await;
         assert!(

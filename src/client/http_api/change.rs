@@ -38,12 +38,16 @@ pub struct Change {
     pub meta: Option<Box<RawValue>>,
     /// Version of the metadata.
     pub meta_version: Option<u32>,
+    /// Position of the newest overdue message of an inbox.
+    pub position: Option<String>,
+    /// Number of unconfirmed messages up to that position.
+    pub count: Option<u64>,
     /// Mark of a watch with a grace period.
     #[serde(default)]
     pub(super) mark: Option<String>,
 }
 
-/// Kind of a change. A watch shows the four kinds about members only if
+/// Kind of a change. A watch shows the kinds about members and inboxes only if
 /// [`Watch::only`](super::Watch::only) names them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Deserialize)]
 #[non_exhaustive]
@@ -93,6 +97,9 @@ pub enum ChangeKind {
     /// A topic has lost its last member.
     #[serde(rename = "topic.vacated")]
     TopicVacated,
+    /// No client has confirmed a stored message in time.
+    #[serde(rename = "inbox.unconfirmed")]
+    InboxUnconfirmed,
     /// Kind that only later releases know.
     #[serde(untagged)]
     Other(String),
@@ -117,6 +124,7 @@ impl ChangeKind {
             Self::MemberLeft => "member.left",
             Self::TopicOccupied => "topic.occupied",
             Self::TopicVacated => "topic.vacated",
+            Self::InboxUnconfirmed => "inbox.unconfirmed",
             Self::Other(name) => name,
         }
     }
@@ -144,6 +152,7 @@ mod tests {
             ChangeKind::MemberLeft,
             ChangeKind::TopicOccupied,
             ChangeKind::TopicVacated,
+            ChangeKind::InboxUnconfirmed,
             ChangeKind::Other("user.asleep".to_owned()),
         ];
         for kind in kinds {

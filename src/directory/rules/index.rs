@@ -30,6 +30,13 @@ impl AppRules {
         Some(&*self.app).filter(|id| !id.is_empty())
     }
 
+    /// Values of `unconfirmed_after_s` in these rules.
+    pub(crate) fn report_delays(&self) -> impl Iterator<Item = u32> {
+        self.rules
+            .iter()
+            .filter_map(|rule| rule.unconfirmed_after_s)
+    }
+
     /// Position of the rule with this stored name, or the position for a new one.
     pub(super) fn place_of(&self, name: &str) -> Result<usize, usize> {
         self.rules.binary_search_by(|rule| (*rule.name).cmp(name))
@@ -101,6 +108,23 @@ impl MessageRules {
         self.find(kind, stored).map(|(_, rule)| rule)
     }
 
+    /// `unconfirmed_after_s` of the inbox with this stored name. Of equally specific patterns, the
+    /// shortest delay counts, so that the name of a rule can't hide the events of another.
+    pub fn report_delay(&self, stored: &str) -> Option<u32> {
+        let (app, name) = scope::split(stored);
+        let patterns = &self.by_app.get(app.unwrap_or_default())?.users;
+        let first = patterns
+            .iter()
+            .position(|(pattern, _)| pattern.fits(name))?;
+        let generality = patterns[first].0.generality();
+
+        patterns[first..]
+            .iter()
+            .take_while(|(pattern, _)| pattern.generality() == generality)
+            .filter_map(|(pattern, rule)| rule.unconfirmed_after_s.filter(|_| pattern.fits(name)))
+            .min()
+    }
+
     /// Generation of the app of a stored name, and the rule of the name.
     fn find(&self, kind: StreamKind, stored: &str) -> Option<(u64, &MessageRule)> {
         if self.count == 0 {
@@ -142,6 +166,20 @@ impl MessageRules {
             bytes: own.bytes.max(other.retention.bytes),
         };
         of_users.chain(of_topics).fold(rule.retention, raise)
+    }
+
+    /// Shortest `unconfirmed_after_s` of the rules from which a new pattern of this one can take an
+    /// inbox.
+    pub fn displaced_report_delay(&self, rule: &MessageRule) -> Option<u32> {
+        let app = scope::app_of(&rule.name).unwrap_or_default();
+        let others = displaced(&rule.name, &rule.users, &self.by_app.get(app)?.users);
+        others.filter_map(|other| other.unconfirmed_after_s).min()
+    }
+
+    /// Shortest time after which any rule has unconfirmed messages reported.
+    pub fn shortest_report_delay_s(&self) -> Option<u32> {
+        let delays = self.apps().flat_map(|of_app| of_app.report_delays());
+        delays.min()
     }
 
     /// Store of the cluster, if it has chosen one.

@@ -1,6 +1,7 @@
 //! Message rules, which name the users and topics with stored messages, and their commands.
 
 pub(super) mod index;
+mod record;
 #[cfg(test)]
 mod tests;
 
@@ -17,9 +18,11 @@ use super::scope;
 use super::state::Directory;
 use super::streams::{Retention, StoreChoice};
 use index::{AppRules, MessageRules, RuleChange};
+use record::RuleRecord;
 
 /// Users and topics whose messages are stored, with the limits of each of their streams.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "RuleRecord", into = "RuleRecord")]
 pub struct MessageRule {
     /// Unique name, in the scope of the rule's app.
     pub name: Arc<str>,
@@ -32,6 +35,9 @@ pub struct MessageRule {
     /// Whether the rule comes from the settings of a node. Such a rule is stored only as the first
     /// one of its app, so that it stays changed or removed.
     pub is_preset: bool,
+    /// Time after which a message in an inbox is reported unless it is confirmed, in seconds. A
+    /// preset rule has none.
+    pub unconfirmed_after_s: Option<u32>,
 }
 
 impl MessageRule {
@@ -55,6 +61,9 @@ impl MessageRule {
             && RETAINED_COUNT.contains(count)
             && RETAINED_AGE_S.contains(age_s)
             && RETAINED_BYTES.contains(bytes)
+            && self
+                .unconfirmed_after_s
+                .is_none_or(|delay_s| (1..*age_s).contains(&delay_s))
     }
 }
 

@@ -19,6 +19,7 @@ fn rule(name: &str, pattern: &str, count: u32) -> MessageRule {
         users: patterns,
         retention,
         is_preset: false,
+        unconfirmed_after_s: None,
     }
 }
 
@@ -313,4 +314,28 @@ fn the_first_rule_raises_the_format_and_is_no_first_app() {
     );
     put(&mut directory, rule("b", "*", 1)).unwrap();
     assert!(reread(&directory).has_had_apps());
+}
+
+#[test]
+fn only_a_more_specific_pattern_hides_the_delay_of_a_rule() {
+    let mut directory = Directory::new();
+    let rules = [
+        ("a", "*", None),
+        ("b", "*", Some(30)),
+        ("c", "*", Some(10)),
+        ("bots", "bot-*", None),
+        ("ops", "ops-*", Some(60)),
+    ];
+    for (name, pattern, unconfirmed_after_s) in rules {
+        let rule = MessageRule {
+            unconfirmed_after_s,
+            ..rule(name, pattern, 5)
+        };
+        assert_eq!(put(&mut directory, rule), Ok(true));
+    }
+
+    let delay = |user| directory.message_rules().report_delay(user);
+    assert_eq!(delay("ann"), Some(10));
+    assert_eq!(delay("bot-1"), None);
+    assert_eq!(delay("ops-1"), Some(60));
 }

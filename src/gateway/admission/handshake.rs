@@ -13,15 +13,26 @@ use super::refusal::Refusal;
 
 /// Address of the client behind a request, for limits and for lookups.
 pub(crate) fn client_address(request: &Request) -> (IpAddr, Option<Arc<str>>) {
-    let from = request
+    let is_known = request
         .extensions()
         .get::<ConnectInfo<SocketAddr>>()
-        .map(|info| info.0.ip());
+        .is_some();
+    let address = client_ip(request);
+    (address, is_known.then(|| address.to_string().into()))
+}
+
+/// IP address of the client behind a request.
+pub(crate) fn client_ip(request: &Request) -> IpAddr {
+    let from = request.extensions().get::<ConnectInfo<SocketAddr>>();
     // A dual-stack listener reports IPv4 clients with IPv4-mapped IPv6 addresses.
-    let address = from
-        .unwrap_or(std::net::Ipv4Addr::UNSPECIFIED.into())
-        .to_canonical();
-    (address, from.map(|_| address.to_string().into()))
+    from.map_or(std::net::Ipv4Addr::UNSPECIFIED.into(), |info| {
+        info.0.ip().to_canonical()
+    })
+}
+
+/// IP address in the text of [`client_address`].
+pub(crate) fn ip_of(remote: Option<&Arc<str>>) -> Option<IpAddr> {
+    remote?.parse().ok()
 }
 
 /// Returns the key of a valid WebSocket handshake.

@@ -120,12 +120,12 @@ impl Admission {
     }
 
     /// Refuses web pages of other origins than the configured ones.
-    pub(crate) fn check_origin(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+    pub(crate) fn check_origin(&self, headers: &HeaderMap, from: IpAddr) -> Result<(), Refusal> {
         if origins::is_allowed(self.settings.origins.as_deref(), headers) {
             return Ok(());
         }
 
-        self.metrics.not_admitted("origin");
+        self.metrics.not_admitted("origin", Some(from));
         if self.refused_origins.is_due() {
             // The client chooses this text, so the log gets only its start.
             let origin = headers
@@ -148,12 +148,12 @@ impl Admission {
 
     /// Like [`Self::check_origin`], for a plain request. A page of another origin can send one with
     /// cookies and without `Origin`, as the source of an image or a frame.
-    pub(crate) fn check_page(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+    pub(crate) fn check_page(&self, headers: &HeaderMap, from: IpAddr) -> Result<(), Refusal> {
         if !origins::is_hidden(headers) {
-            return self.check_origin(headers);
+            return self.check_origin(headers, from);
         }
 
-        self.metrics.not_admitted("origin");
+        self.metrics.not_admitted("origin", Some(from));
         let why =
             "a page of another origin connects with EventSource or fetch, which name its origin";
         Err(Refusal::new(
@@ -186,7 +186,7 @@ impl Admission {
             return Ok(());
         }
 
-        self.metrics.not_admitted("not_configured");
+        self.metrics.not_admitted("not_configured", None);
         let why = "this gateway authenticates no clients, so it serves none through a proxy; its operator can \
                    set --client-token-hmac-secret-file, --connect-url or --anonymous-clients";
         Err(Refusal::new(

@@ -39,7 +39,7 @@ pub(crate) async fn carry_out(
 
     let is_granted =
         |handle: Arc<Handle>| handle.grant().is_some_and(|grant| grant.epoch == to.epoch);
-    if replica.revision() < resolved && !table.get(to.serial).is_some_and(is_granted) {
+    if replica.followed() < resolved && !table.get(to.serial).is_some_and(is_granted) {
         // If the replica stays behind, the table may know the connection nevertheless.
         let _ = replica.reach(resolved, reach.min(deadline.left())).await;
     }

@@ -11,6 +11,7 @@
 //! *Lateness.* A client that has come after the [cutoff](switchboard_wire::cutoff) of a broadcast
 //! does not get it, unless it resumes an earlier connection.
 
+use std::collections::HashSet;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
@@ -19,6 +20,7 @@ use std::time::Duration;
 use switchboard_api::shares::{SharePermit, Shares};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Revision, Serial, scope};
+use switchboard_runtime::random::Hashing;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_runtime::{clock, own_wakes};
 use switchboard_wire::client::PushTail;
@@ -42,7 +44,7 @@ const SLICE_INTERVAL: Duration = Duration::from_millis(20);
 /// this number of writes at a time. With 128 its p99 doubles, and with 16 a frame costs more.
 const YIELD_EVERY: usize = 32;
 
-/// Written messages whose counting takes as long as handling one connection.
+/// Written messages, or served clients, whose counting takes as long as handling one connection.
 const COUNTED_AS_ONE: u64 = 128;
 
 /// Broadcast that has entered the outboxes of its targets.
@@ -76,55 +78,64 @@ pub(crate) struct Audience {
     /// Revision that the sender knew.
     resolved: Revision,
     /// Clients that have got their copy under an earlier topic of a list.
-    served: Vec<Subscribers>,
+    served: Option<Arc<Serials>>,
 }
+
+type Serials = HashSet<Serial, Hashing>;
 
 /// Audiences of the latest topics in a batch. A later topic of a list leaves out exactly these
 /// clients, whoever has subscribed in between.
 #[derive(Debug, Default)]
-pub(crate) struct ListedTopics(Vec<ListedTopic>);
-
-#[derive(Debug)]
-struct ListedTopic {
-    topic: Arc<str>,
-    connected: Subscribers,
-    detached: Subscribers,
+pub(crate) struct ListedTopics {
+    topics: Vec<Arc<str>>,
+    served: Arc<Serials>,
+    /// Clients of the latest topic. They join `served` only if the list goes on.
+    latest: [Subscribers; 2],
 }
 
 impl ListedTopics {
     /// Takes the clients of earlier topics out of the audience of this one.
-    pub(crate) fn apply(
+    pub(crate) async fn apply(
         &mut self,
         sockets: &Sockets,
         topic: Option<&Arc<str>>,
         audience: &mut Audience,
     ) {
-        if audience.filter.except_topics.is_empty() {
-            self.0.clear();
+        let earlier = &audience.filter.except_topics;
+        let known = self.topics.len();
+        let goes_on = known > 0 && earlier.get(known - 1) == self.topics.last();
+        if goes_on {
+            let latest = std::mem::take(&mut self.latest);
+            self.add_served(latest).await;
+        } else if known > 0 {
+            self.topics.clear();
+            Arc::make_mut(&mut self.served).clear();
         }
 
-        for earlier in &audience.filter.except_topics {
-            // A long list may have come in several frames.
-            let known = self
-                .0
-                .iter()
-                .find(|listed| listed.topic == *earlier)
-                .map(|listed| (listed.connected.clone(), listed.detached.clone()));
-            let (connected, detached) =
-                known.unwrap_or_else(|| sockets.table.subscriptions().of_and_detached(earlier));
-            audience.served.extend(
-                [connected, detached]
-                    .into_iter()
-                    .filter(|clients| clients.len() > 0),
-            );
+        // A long list may have come in several frames.
+        for missing in &earlier[self.topics.len()..] {
+            let clients = sockets.table.subscriptions().of_and_detached(missing);
+            self.add_served(clients.into()).await;
+            self.topics.push(Arc::clone(missing));
         }
+        audience.served = (!self.served.is_empty()).then(|| Arc::clone(&self.served));
 
         if let Some(topic) = topic {
-            self.0.push(ListedTopic {
-                topic: Arc::clone(topic),
-                connected: audience.serials.clone(),
-                detached: audience.detached.clone(),
-            });
+            self.topics.push(Arc::clone(topic));
+            self.latest = [audience.serials.clone(), audience.detached.clone()];
+        }
+    }
+
+    async fn add_served(&mut self, clients: [Subscribers; 2]) {
+        let served = Arc::make_mut(&mut self.served);
+        let mut yielder = YieldCounter::default();
+        for some in &clients {
+            for (count, serial) in (1_u64..).zip(some.iter()) {
+                served.insert(serial);
+                if count.is_multiple_of(COUNTED_AS_ONE) {
+                    yielder.next().await;
+                }
+            }
         }
     }
 }
@@ -190,7 +201,7 @@ impl Audience {
             elsewhere: elsewhere.into(),
             filter,
             resolved,
-            served: Vec::new(),
+            served: None,
         }
     }
 
@@ -439,7 +450,10 @@ impl Audience {
             .except
             .iter()
             .any(|id| sockets.table.names(*id, serial))
-            || self.served.iter().any(|clients| clients.contains(serial))
+            || self
+                .served
+                .as_ref()
+                .is_some_and(|all| all.contains(&serial))
     }
 }
 

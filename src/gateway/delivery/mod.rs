@@ -175,11 +175,12 @@ impl Deliveries {
         );
         let mut pending = SmallList::with_capacity(deliveries.len());
         let mut position = 0;
-        let revision = self.replica.revision();
+        let revision = self.replica.followed();
         let mut bytes = EnteredBytes::default();
         let mut yielder = YieldCounter::default();
         let mut later_steps = LaterSteps::new(self.flusher.list(deliveries.len()));
-        let mut listed = ListedTopics::default();
+        // A push to a user needs none.
+        let mut listed = None;
 
         // Each delivery adds one entry to `pending`, and a round may take several broadcasts.
         while let [delivery, later @ ..] = &deliveries[pending.len()..] {
@@ -245,9 +246,10 @@ impl Deliveries {
                         .into_iter()
                         .chain(later.iter().take_while(is_for_the_same));
                     let messages = run.map(|delivery| Arc::clone(&delivery.message)).collect();
+                    let listed = listed.get_or_insert_with(Box::<ListedTopics>::default);
                     // Boxed, so that the future of a push to a user does not carry a fan-out.
                     pending.extend(
-                        Box::pin(self.enter_many(messages, filter, &mut listed, *resolved)).await,
+                        Box::pin(self.enter_many(messages, filter, listed, *resolved)).await,
                     );
                 }
             }
@@ -295,10 +297,10 @@ impl Deliveries {
         let is_in_turn = messages
             .iter()
             .any(|early| early.entry.message.order.is_some());
-        let is_stuck = self.replica.revision() == self.stuck_at.load(Ordering::Relaxed);
+        let is_stuck = self.replica.followed() == self.stuck_at.load(Ordering::Relaxed);
         if !(is_in_turn && is_stuck) && self.replica.reach(resolved, within).await.is_err() {
             self.stuck_at
-                .store(self.replica.revision(), Ordering::Relaxed);
+                .store(self.replica.followed(), Ordering::Relaxed);
         }
 
         let mut bytes = EnteredBytes::default();
@@ -337,7 +339,7 @@ impl Deliveries {
         audience
             .drop_newcomers(&self.sockets, topic.map(Arc::as_ref))
             .await;
-        listed.apply(&self.sockets, topic, &mut audience);
+        listed.apply(&self.sockets, topic, &mut audience).await;
 
         let new = messages
             .into_iter()

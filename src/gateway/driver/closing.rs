@@ -2,13 +2,14 @@
 
 use futures_util::future::join_all;
 use switchboard_deadline::Deadline;
-use switchboard_directory::Reason;
+use switchboard_directory::{Policy, Reason, scope};
+use switchboard_push::view::View;
 use switchboard_wire::close::{self, CloseCode};
 use tokio_tungstenite::tungstenite::Utf8Bytes;
 
 use super::{Connection, Driver, Protocol, Step, members};
 use crate::connection::close_reason::CloseReason;
-use crate::connection::handle::reason_of;
+use crate::connection::handle::{Handle, reason_of};
 use crate::connection::outbox::is_rejection;
 use crate::settings::ClientLimits;
 use crate::transport::{self, ClientMessage, FrameError, Transport};
@@ -119,7 +120,11 @@ impl<T: Transport> Connection<'_, T> {
 
         let mut forgotten = Vec::new();
         for registration in registrations {
-            forgotten.push(driver.unregister(registration, reason).await);
+            if matches!(end, DisconnectCause::Gone(_)) && is_in_nobodys_way(driver, &registration) {
+                driver.unregister_soon(registration).await;
+            } else {
+                forgotten.push(driver.unregister(registration, reason).await);
+            }
         }
 
         if matches!(&end, DisconnectCause::Closed(close_reason) if close_reason.waits_for_commit())
@@ -132,6 +137,29 @@ impl<T: Transport> Connection<'_, T> {
         }
 
         close(driver, self.socket, protocol, &end).await;
+    }
+}
+
+/// Whether a closed connection may stay in the directory for a moment. Its client may return at
+/// once, also at another gateway, and must not find its own place taken.
+fn is_in_nobodys_way(driver: &Driver, handle: &Handle) -> bool {
+    let user = &handle.client.user;
+    let replica = driver.replica();
+    let is_app_limited = scope::app_of(user).is_some_and(|id| {
+        let apps = replica.directory().apps().current();
+        apps.get(id)
+            .is_none_or(|app| app.settings.connections_max > 0)
+    });
+
+    let policy = handle.policy(driver.peers.settings.policy);
+    has_room(policy, replica.count_of(user)) && !is_app_limited && !handle.is_drained()
+}
+
+/// Whether all connections of a user could return before their ends are in the directory.
+fn has_room(policy: Policy, connections: Option<usize>) -> bool {
+    match (policy, connections) {
+        (Policy::Multi { max, .. }, Some(count)) => count.max(1) <= max as usize / 2,
+        _ => false,
     }
 }
 
@@ -204,5 +232,20 @@ pub(super) fn turned_away(end: &DisconnectCause) -> &'static str {
         DisconnectCause::Cut(code) => code.reason(),
         DisconnectCause::Broken(_) => "bad_protocol",
         DisconnectCause::Gone(_) => "left",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_end_waits_only_if_its_user_is_known_to_be_far_from_the_limit() {
+        assert!(has_room(Policy::multi(16), Some(8)));
+        assert!(!has_room(Policy::multi(16), Some(9)));
+        assert!(!has_room(Policy::multi(16), None));
+
+        // The replica may not show the closed connection yet.
+        assert!(!has_room(Policy::multi(1), Some(0)));
     }
 }

@@ -219,6 +219,14 @@ impl Driver {
         forgotten
     }
 
+    /// Like [`Self::unregister`], for a client that has left by itself. The request may wait for
+    /// the next batch.
+    async fn unregister_soon(&self, handle: Arc<Handle>) {
+        let command = RegistrarCommand::UnregisterSoon(handle, Reason::Closed);
+        // Without a registrar the session has ended, and with it the connection.
+        let _ = self.peers.commands.send(command).await;
+    }
+
     /// Asks a client to reconnect elsewhere, and serves it until then. A client that is not
     /// registered yet loses nothing and is closed immediately. An alias leaves with its client.
     pub(crate) fn drain_client(&self, handle: &Arc<Handle>, close_reason: CloseReason) {

@@ -178,7 +178,8 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
     match ask {
         GatewayAsk::Most { prefix, limit } => {
             let limit = TOPICS_MAX.min(limit as usize);
-            let mut counts = subscriptions.counts(&prefix);
+            // The directory ranks the other topics, by their numbers of gateways.
+            let mut counts = subscriptions.shared_topics(&prefix);
             counts.retain(|(topic, _)| scope::has_prefix(topic, &prefix));
             GatewayAnswer::Most(largest(counts, limit))
         }

@@ -279,7 +279,6 @@ pub(crate) async fn notify_followers(
             }
 
             for users in following.take_dirty().chunks(LOOKUP_BATCH) {
-                replica.pin(users);
                 send_states(&following, &table, &replica, users).await;
             }
         }
@@ -296,11 +295,12 @@ async fn send_states(
 ) {
     let names: Vec<&str> = users.iter().map(|user| &**user).collect();
     let changed_at = following.changed_at.load(Ordering::Relaxed);
-    let found = match replica.reach(changed_at, RETRY_AFTER).await {
-        Ok(()) => replica.users(&names).await,
-        Err(stale) => Err(stale),
+    let found = async {
+        replica.pin(users).await?;
+        replica.reach(changed_at, RETRY_AFTER).await?;
+        replica.users(&names).await
     };
-    let Ok(found) = found else {
+    let Ok(found) = found.await else {
         following.state().dirty.extend(users.iter().cloned());
         sleep(RETRY_AFTER).await;
         return following.news.notify_one();

@@ -38,6 +38,8 @@ pub(crate) enum Start {
     /// Before this many of the newest messages.
     Last(u32),
     Since(Position),
+    /// After the confirmed messages of the inbox.
+    Confirmed,
     /// The client has sent text that is no position.
     Invalid,
     /// The client may have had the stream, and has no position. A gap comes first, and then this
@@ -51,13 +53,14 @@ impl Start {
         match self {
             Self::Now => Self::AfterGap(None),
             Self::Last(count) => Self::AfterGap(Some(count)),
-            Self::Since(_) | Self::Invalid | Self::AfterGap(_) => self,
+            Self::Since(_) | Self::Confirmed | Self::Invalid | Self::AfterGap(_) => self,
         }
     }
 
-    /// Whether the client has named this start, and so expects an answer also without a rule.
+    /// Whether the client expects an answer also without a rule. Clients ask for `Confirmed` by
+    /// default, so that start needs none.
     pub(crate) fn is_named(self) -> bool {
-        !matches!(self, Self::Now | Self::AfterGap(None))
+        !matches!(self, Self::Now | Self::Confirmed | Self::AfterGap(None))
     }
 }
 
@@ -108,6 +111,8 @@ pub(crate) enum NoticeKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CursorPlace {
     At(Position),
+    /// The stream begins at its confirmed position, which the store has not told yet.
+    Confirmed,
     /// The stream begins with a gap, before `last` of the newest messages.
     Unknown {
         reason: GapReason,
@@ -168,6 +173,8 @@ pub(crate) enum CheckResult {
     Messages(Vec<(Arc<PushTail>, bool)>, u64),
     /// The stream goes on after a gap, at this position.
     Gap(Position),
+    /// The stream is confirmed up to this position.
+    Confirmed(Position),
     /// The check has asked nobody.
     Skipped,
     /// The store has not answered.
@@ -554,6 +561,10 @@ impl Cursors {
                 cursor.goal = None;
                 cursor.need = Some(Need::Fresh);
             }
+            CheckResult::Confirmed(position) => {
+                cursor.place = CursorPlace::At(position);
+                cursor.need = Some(Need::Fresh);
+            }
             CheckResult::Failed => {
                 self.early_bytes -= cursor.drop_early(u64::MAX);
                 cursor.need = cursor.need.max(Some(check.need.min(Need::Fresh)));
@@ -614,7 +625,7 @@ impl Cursor {
             .min_by_key(|position| position.offset);
         match (self.place, first) {
             (CursorPlace::Unknown { .. }, Some(first)) => self.skip_to(first, notices),
-            (CursorPlace::Unknown { .. }, _) => {}
+            (CursorPlace::Unknown { .. } | CursorPlace::Confirmed, _) => {}
             (CursorPlace::At(_), _) => self.finish(notices),
         }
     }
@@ -638,7 +649,7 @@ impl Cursor {
 
     fn skip_to(&mut self, position: Position, notices: &mut Vec<StreamNotice>) {
         let reason = match std::mem::replace(&mut self.place, CursorPlace::At(position)) {
-            CursorPlace::At(_) => GapReason::Lost,
+            CursorPlace::At(_) | CursorPlace::Confirmed => GapReason::Lost,
             CursorPlace::Unknown { reason, .. } => reason,
         };
 

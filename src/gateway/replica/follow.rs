@@ -11,7 +11,7 @@ use std::time::Duration;
 use switchboard_directory::copy::{self, ConnectionList, InvalidPage};
 use switchboard_directory::{Event, Members, Revision};
 use switchboard_peer::WatchItem;
-use switchboard_push::view::{AtRevision, Need};
+use switchboard_push::view::{AtRevision, Need, View};
 use switchboard_runtime::limit::Limit;
 use switchboard_wire::frames::WatcherFrame;
 use switchboard_wire::pages::{LoadPosition, PackedPage, PageKind};
@@ -273,7 +273,9 @@ impl WatchFollower {
             WatchItem::Page(page) => return self.take_page(&page),
             WatchItem::LastSeen(answer) => self.take_last_seen(answer),
             WatchItem::Answer(WatchAnswer::Found { users, former }) => {
-                self.replica.departed.learn(users.revision, &former);
+                self.replica
+                    .former_connections()
+                    .learn(users.revision, &former);
                 self.hold(&users);
                 self.answer(Some(users));
             }
@@ -293,7 +295,7 @@ impl WatchFollower {
             }
             WatchItem::Answer(WatchAnswer::TooMany) => self.answer(None),
             WatchItem::Answer(WatchAnswer::FormerGap(revision)) => {
-                self.replica.departed.note_gap(revision)
+                self.replica.former_connections().note_gap(revision)
             }
         }
         Ok(())
@@ -353,7 +355,7 @@ impl WatchFollower {
 
                 // A partial replica learns the former connections of each user with its lookup.
                 if self.replica.users_max.is_none() {
-                    self.replica.departed.note_gap(revision);
+                    self.replica.former_connections().note_gap(revision);
                 }
 
                 let aside = self.aside();
@@ -367,7 +369,7 @@ impl WatchFollower {
                 self.on_news(WatchNews::Changes(revision, &events));
                 // Changes may be repeated, and apply only once.
                 if revision > self.writer().store.revision() {
-                    self.replica.departed.note(revision, &events);
+                    self.replica.former_connections().note(revision, &events);
                     self.replica.reachability.note(&events);
                     let writer = self
                         .aside
@@ -376,7 +378,7 @@ impl WatchFollower {
                     writer.apply(
                         revision,
                         events,
-                        &self.replica.waiters,
+                        self.replica.waiters(),
                         &self.replica.topic_waiters,
                     );
                 }
@@ -514,7 +516,7 @@ impl WatchFollower {
             // These changes do not begin at the state that was shown, so they are dropped.
             self.shown.take_member_changes();
             self.show_members(None);
-            self.replica.waiters.note_gap();
+            self.replica.waiters().note_gap();
             self.replica.topic_waiters.note_gap();
             self.on_news(WatchNews::Gap);
         } else if let Some(changes) = self.shown.take_member_changes() {

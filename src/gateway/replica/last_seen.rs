@@ -39,6 +39,11 @@ impl Replica {
         &self,
         users: &[Arc<str>],
     ) -> Option<oneshot::Receiver<OfflineUsers>> {
+        // The own node answers without a request.
+        if self.watched_node().is_some() {
+            return None;
+        }
+
         let is_offline = self.store.load().are_offline(users);
         let positions = Vec::from_iter((0..users.len()).filter(|at| is_offline[*at]));
         if positions.is_empty() {

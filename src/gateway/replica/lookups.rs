@@ -118,7 +118,7 @@ impl Replica {
         Some(all)
     }
 
-    async fn ask(&self, whom: &[Who]) -> Result<Located, FreshnessError> {
+    pub(super) async fn ask(&self, whom: &[Who]) -> Result<Located, FreshnessError> {
         let (asker, answer) = oneshot::channel();
         self.requests.look_up(Lookup::Users {
             whom: whom.to_vec(),

@@ -7,6 +7,9 @@
 //! hold; a user who is held without connections is offline. A held topic has its sessions, and its
 //! members if it is a presence channel. A pinned topic is held for as long as its pin lasts.
 //!
+//! Beside a node in the same process, the replica is partial, and reads go to the state of that
+//! node: see [`own_node`].
+//!
 //! *Freshness.* A stamp is an increasing number from this process's clock. The gateway sends stamps
 //! along the watch. For each stamp, the node starts a linearizable read, sends all changes up to
 //! that read, and then echoes the stamp. So after the echo, reads show everything that was
@@ -17,6 +20,7 @@ mod health;
 mod last_seen;
 mod lookups;
 mod lru;
+mod own_node;
 mod page_window;
 mod requests;
 mod store;
@@ -26,6 +30,7 @@ mod testing;
 mod tests;
 mod topics;
 mod user_count;
+mod view;
 mod watcher;
 
 use std::sync::Arc;
@@ -33,7 +38,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use futures_util::future::BoxFuture;
+use switchboard_api::{Backend, OwnNode};
 use switchboard_deadline::Deadline;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -41,6 +46,7 @@ use tokio::time::Instant;
 pub(super) use follow::WatchNews;
 use health::ReplicaHealth;
 use last_seen::LastSeenQueue;
+use own_node::{NAMES_BESIDE_A_NODE, NodeSource, Source};
 use requests::PendingRequests;
 use store::{Store, Writer};
 #[cfg(any(test, feature = "testing"))]
@@ -51,31 +57,28 @@ pub(super) use watcher::follow;
 
 use crate::metrics::GatewayMetrics;
 use crate::settings::ReplicaMode;
-use switchboard_directory::{
-    ConnectionId, ConnectionVisitor, Epoch, Members, MessageRules, Revision, Session, StoreChoice,
-    Stream, StreamKind,
-};
+use switchboard_directory::{ConnectionId, Members, Revision};
+#[cfg(test)]
+use switchboard_directory::{Epoch, Session};
 use switchboard_peer::Directory;
 use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, Endpoints, FormerConnections, FreshnessError,
-    LINEARIZE_MAX, LocatedConnection, NameChanges, Need, Outage, Reachability, SessionLoad,
-    Sessions, View, Waiters,
+    Drains, FormerConnections, FreshnessError, NameChanges, Need, Reachability, View, Waiters,
 };
 use switchboard_runtime::clock;
-use switchboard_wire::delivery::SmallList;
-use switchboard_wire::peer::Who;
 
 /// Copy of the directory that follows a watch.
 #[derive(Debug)]
 pub struct Replica {
     store: ArcSwap<Store>,
+    own_node: Option<NodeSource>,
     /// Whether the first snapshot is complete. Before that there is nothing to read.
     loaded: AtomicBool,
     revisions: watch::Sender<Revision>,
     /// Gateways that are drained.
     drains: watch::Sender<Drains>,
-    departed: FormerConnections,
     reachability: Reachability,
+    /// These two are unused beside an own node, which has them for all changes.
+    departed: FormerConnections,
     waiters: Waiters,
     /// Waiters for topics, each of which pins its topic.
     topic_waiters: Waiters,
@@ -101,11 +104,20 @@ pub struct Replica {
 }
 
 impl Replica {
-    pub(super) fn new(metrics: GatewayMetrics, mode: ReplicaMode, directory: Directory) -> Self {
+    pub(super) fn new(
+        metrics: GatewayMetrics,
+        mode: ReplicaMode,
+        directory: Directory,
+        own_node: Option<OwnNode>,
+    ) -> Self {
+        let own_node = own_node.map(NodeSource::new);
         let users_max = match mode {
-            ReplicaMode::Full => None,
+            ReplicaMode::Full => own_node.is_some().then_some(NAMES_BESIDE_A_NODE),
             ReplicaMode::Lru(users) => Some(users),
         };
+        let reachability = own_node.as_ref().map_or_else(Reachability::default, |own| {
+            own.view().reachability().for_another_view()
+        });
 
         let requests = Arc::<PendingRequests>::default();
         let waiters = users_max.map_or_else(Waiters::default, |_| {
@@ -121,11 +133,12 @@ impl Replica {
 
         Self {
             store: ArcSwap::default(),
+            own_node,
             loaded: AtomicBool::new(false),
             revisions: watch::Sender::new(0),
             drains: watch::Sender::default(),
             departed: FormerConnections::default(),
-            reachability: Reachability::default(),
+            reachability,
             waiters,
             topic_waiters,
             started: Instant::now(),
@@ -154,6 +167,31 @@ impl Replica {
         &self.directory
     }
 
+    /// State that answers a read now.
+    fn source(&self) -> Source<'_> {
+        match &self.own_node {
+            Some(own) if self.is_loaded() => own.choose(|| self.followed()),
+            _ => Source::Store,
+        }
+    }
+
+    /// Own node, while it serves the watch.
+    pub(super) fn watched_node(&self) -> Option<&dyn Backend> {
+        let own = self.own_node.as_ref()?;
+        own.is_watched().then(|| own.backend())
+    }
+
+    /// Whether there is an own node that can serve the watch.
+    fn has_fit_node(&self) -> bool {
+        let is_fit = |own: &NodeSource| own.is_fit(self.directory.cluster_id());
+        self.own_node.as_ref().is_some_and(is_fit)
+    }
+
+    /// Revision up to which the gateway has got the news of its watch. Reads may show a later one.
+    pub(super) fn followed(&self) -> Revision {
+        self.store.load().revision()
+    }
+
     /// Members of at least these presence channels, if the replica holds them.
     pub(super) fn held_members(&self, topics: &[Arc<str>]) -> Option<Members> {
         self.store.load().members(topics)
@@ -161,6 +199,9 @@ impl Replica {
 
     /// Members of at least these presence channels. `None` if that needs a node, and none answers.
     pub(super) async fn members(&self, topics: &[Arc<str>]) -> Option<Members> {
+        if let Source::Node(node) = self.source() {
+            return node.members(topics).await;
+        }
         if let held @ Some(_) = self.held_members(topics) {
             return held;
         }
@@ -173,7 +214,10 @@ impl Replica {
 
     /// Topics with this prefix and with subscribers. `None` unless the replica holds all topics.
     pub(super) fn occupied(&self, prefix: &str) -> Option<Vec<Arc<str>>> {
-        self.store.load().occupied(prefix)
+        match self.source() {
+            Source::Node(node) => node.occupied(prefix),
+            Source::Store | Source::Neither(_) => self.store.load().occupied(prefix),
+        }
     }
 
     /// Pins a topic. The pin reports its changes, and that the replica has begun to hold it.
@@ -199,15 +243,25 @@ impl Replica {
             self.metrics.cache_staleness(age);
         }
         self.metrics.cache_stale(self.health.is_stale());
-        self.metrics.cache_users(self.store.load().users_held());
+        self.metrics.cache_users(match self.source() {
+            Source::Node(node) => node.view().counts().value.users,
+            Source::Store | Source::Neither(_) => self.store.load().users_held(),
+        });
     }
 
     /// Makes the watch of a partial replica show the changes of these users, from the next lookup
     /// of each one on.
-    pub(super) fn pin(&self, users: &[Arc<str>]) {
-        if self.users_max.is_some() {
-            self.requests.pin(users);
+    pub(super) async fn pin(&self, users: &[Arc<str>]) -> Result<(), FreshnessError> {
+        if self.users_max.is_none() {
+            return Ok(());
         }
+        self.requests.pin(users);
+
+        // A read of the own node could overtake the pins. An empty lookup stays behind them.
+        if self.watched_node().is_some() {
+            self.ask(&[]).await?;
+        }
+        Ok(())
     }
 
     /// Ends [`Self::pin`] for the users that are no longer needed.
@@ -218,18 +272,17 @@ impl Replica {
     /// Waits until the replica no longer shows a connection. Returns `false` if that takes too
     /// long.
     pub(super) async fn is_forgotten(&self, id: ConnectionId, deadline: Deadline) -> bool {
-        while self
-            .connection(id)
-            .await
-            .map_or(true, |at| at.value.is_some())
-        {
+        loop {
+            let revision = self.revision();
+            if self.connection(id).await.is_ok_and(|at| at.value.is_none()) {
+                return true;
+            }
             if deadline.has_passed() {
                 return false;
             }
-            // The loop condition checks the new revision.
-            let _ = self.reach(self.revision() + 1, deadline.left()).await;
+            // The next round checks the new revision.
+            let _ = self.reach(revision + 1, deadline.left()).await;
         }
-        true
     }
 
     /// Whether there is a state to read, of any age.
@@ -276,7 +329,12 @@ impl Replica {
             name: "a test".into(),
             nodes: Vec::new(),
         };
-        Self::new(GatewayMetrics::new("test"), mode, Directory::new(nobody))
+        Self::new(
+            GatewayMetrics::new("test"),
+            mode,
+            Directory::new(nobody),
+            None,
+        )
     }
 
     /// Shows an empty directory.
@@ -367,238 +425,11 @@ impl Replica {
             .send_if_modified(|shown| std::mem::replace(shown, revision) != revision);
     }
 
-    /// Number of a user's connections. Guests share one user, so a list can have thousands.
-    pub(super) async fn count_of(&self, user: &str) -> Result<usize, FreshnessError> {
-        if let Some(count) = self.store.load().count_of(user) {
+    /// Number of a user's connections, by a lookup if necessary.
+    pub(super) async fn find_count(&self, user: &str) -> Result<usize, FreshnessError> {
+        if let Some(count) = self.count_of(user) {
             return Ok(count);
         }
         Ok(self.user(user).await?.value.len())
-    }
-
-    /// Connections of a user, if the replica holds the user.
-    fn look(&self, user: &str) -> Option<AtRevision<Vec<LocatedConnection>>> {
-        let found = self.store.load().user(user);
-        let is_hit = found
-            .as_ref()
-            .is_some_and(|at| self.users_max.is_some() || !at.value.is_empty());
-        self.metrics.looked_up(is_hit);
-        found
-    }
-}
-
-impl View for Replica {
-    fn visit_users(&self, users: &[&str], visit: &mut ConnectionVisitor<'_>) -> Option<Revision> {
-        let mut online = 0;
-        let mut latest = None;
-        let revision = self
-            .store
-            .load()
-            .visit_users(users, &mut |position, connection| {
-                online += usize::from(latest.replace(position) != Some(position));
-                visit(position, connection);
-            })?;
-
-        let hits = self.users_max.map_or(online, |_| users.len());
-        self.metrics.looked_up_many(hits, users.len() - hits);
-        Some(revision)
-    }
-
-    fn users<'a>(
-        &'a self,
-        users: &'a [&'a str],
-    ) -> BoxFuture<'a, Result<Vec<AtRevision<Vec<LocatedConnection>>>, FreshnessError>> {
-        Box::pin(async move {
-            let mut found: Vec<_> = users.iter().map(|user| self.look(user)).collect();
-            let missing: Vec<usize> = (0..users.len()).filter(|at| found[*at].is_none()).collect();
-            if !missing.is_empty() {
-                let whom: Vec<Who> = missing
-                    .iter()
-                    .map(|at| Who::User(users[*at].into()))
-                    .collect();
-                for (at, answer) in missing.into_iter().zip(Box::pin(self.find(&whom)).await?) {
-                    found[at] = Some(answer);
-                }
-            }
-
-            Ok(found
-                .into_iter()
-                .map(|found| found.expect("all that were missing were asked for"))
-                .collect())
-        })
-    }
-
-    fn user<'a>(
-        &'a self,
-        user: &'a str,
-    ) -> BoxFuture<'a, Result<AtRevision<Vec<LocatedConnection>>, FreshnessError>> {
-        Box::pin(async move {
-            match self.look(user) {
-                Some(found) => Ok(found),
-                None => Box::pin(self.find(&[Who::User(user.into())]))
-                    .await?
-                    .pop()
-                    .ok_or(FreshnessError::NoQuorum),
-            }
-        })
-    }
-
-    fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<SmallList<Endpoints>> {
-        let all = self.store.load().endpoints(whom)?;
-        for at in &all {
-            self.metrics
-                .looked_up(self.users_max.is_some() || !at.value.is_empty());
-        }
-        Some(all)
-    }
-
-    fn connection(
-        &self,
-        id: ConnectionId,
-    ) -> BoxFuture<'_, Result<AtRevision<Option<LocatedConnection>>, FreshnessError>> {
-        Box::pin(async move {
-            let found = self.store.load().connection(id);
-            self.metrics.looked_up(
-                found
-                    .as_ref()
-                    .is_some_and(|at| self.users_max.is_some() || at.value.is_some()),
-            );
-            if let Some(found) = found {
-                return Ok(found);
-            }
-
-            let found = Box::pin(self.find(&[Who::Holder(id)])).await?.pop();
-            let AtRevision { value, revision } = found.ok_or(FreshnessError::NoQuorum)?;
-            Ok(AtRevision {
-                value: value.into_iter().find(|found| found.id == id),
-                revision,
-            })
-        })
-    }
-
-    fn holds_all(&self) -> bool {
-        self.store.load().is_whole()
-    }
-
-    fn scan(
-        &self,
-        after: Option<ConnectionId>,
-        limit: usize,
-    ) -> AtRevision<Vec<LocatedConnection>> {
-        self.store.load().scan(after, limit)
-    }
-
-    fn sessions(&self) -> AtRevision<Vec<SessionLoad>> {
-        self.store.load().sessions()
-    }
-
-    fn session(&self, epoch: Epoch) -> AtRevision<Option<Arc<Session>>> {
-        self.store.load().session(epoch)
-    }
-
-    fn drains(&self) -> Drains {
-        self.store.load().drains()
-    }
-
-    fn former_connections(&self) -> &FormerConnections {
-        &self.departed
-    }
-
-    fn waiters(&self) -> &Waiters {
-        &self.waiters
-    }
-
-    fn reachability(&self) -> &Reachability {
-        &self.reachability
-    }
-
-    fn subscribed(&self, topic: &Arc<str>) -> Option<AtRevision<Sessions>> {
-        self.store.load().subscribed(topic)
-    }
-
-    fn holds_all_topics(&self) -> bool {
-        self.store.load().has_all_topics()
-    }
-
-    fn look_up_topics<'a>(
-        &'a self,
-        topics: &'a [Arc<str>],
-        need: Need,
-    ) -> BoxFuture<'a, Option<Vec<AtRevision<Sessions>>>> {
-        Box::pin(async move { Some(self.find_topics(topics, need).await?.sessions) })
-    }
-
-    fn message_rules(&self) -> Arc<MessageRules> {
-        Arc::clone(&self.directory.rules().current())
-    }
-
-    fn stream(&self, kind: StreamKind, name: &str) -> Option<Stream> {
-        self.directory.rules().current().stream(kind, name)
-    }
-
-    fn store_choice(&self) -> Option<StoreChoice> {
-        self.directory.rules().current().store()
-    }
-
-    fn counts(&self) -> AtRevision<ConnectionCounts> {
-        self.store.load().counts()
-    }
-
-    fn revision(&self) -> Revision {
-        self.store.load().revision()
-    }
-
-    fn staleness(&self) -> Option<Duration> {
-        let echoed = self.last_echo.load(Ordering::SeqCst);
-        (self.is_loaded() && echoed > 0)
-            .then(|| Duration::from_nanos(self.now().saturating_sub(echoed)))
-    }
-
-    fn linearize(&self) -> BoxFuture<'_, Result<(), FreshnessError>> {
-        Box::pin(async move {
-            // Any larger stamp is taken, and so sent, after this call.
-            let before = self.stamped.load(Ordering::SeqCst);
-            let mut echoed = self.echoed.subscribe();
-            self.wanted.notify_one();
-
-            match Deadline::after(LINEARIZE_MAX)
-                .limit(echoed.wait_for(|echoed| *echoed > before))
-                .await
-            {
-                Ok(Ok(_)) => Ok(()),
-                Ok(Err(_)) | Err(_) => Err(self.obstacle()),
-            }
-        })
-    }
-
-    fn outage(&self) -> &Outage {
-        &self.health.outage
-    }
-
-    fn obstacle(&self) -> FreshnessError {
-        self.health.obstacle()
-    }
-
-    fn reach(
-        &self,
-        revision: Revision,
-        within: Duration,
-    ) -> BoxFuture<'_, Result<(), FreshnessError>> {
-        Box::pin(async move {
-            if self.revision() >= revision {
-                return Ok(());
-            }
-            if self.users_max.is_some() {
-                self.requests.reach(revision);
-            }
-
-            let mut shown = self.revisions.subscribe();
-            match Deadline::after(within)
-                .limit(shown.wait_for(|shown| *shown >= revision))
-                .await
-            {
-                Ok(Ok(_)) => Ok(()),
-                Ok(Err(_)) | Err(_) => Err(FreshnessError::Timeout),
-            }
-        })
     }
 }

@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use switchboard_directory::copy::ConnectionList;
 use switchboard_directory::{
     Attachment, Connection, ConnectionId, ConnectionMap, ConnectionVisitor, DrainMark, Epoch,
-    Event, Members, Revision, Session,
+    Event, Members, Revision, Session, Skipped, Wanted,
 };
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoint, Endpoints,
@@ -225,6 +225,18 @@ impl Store {
                 .take(limit)
                 .collect(),
         )
+    }
+
+    pub(super) fn seek(
+        &self,
+        after: Option<ConnectionId>,
+        budget: usize,
+        is_wanted: &Wanted<'_>,
+    ) -> Skipped {
+        let state = self.state.read();
+        let live = state.sessions.range(after.map_or(0, |id| id.epoch)..);
+        let epochs = live.map(|(epoch, _)| *epoch);
+        state.connections.seek(epochs, after, budget, is_wanted)
     }
 
     pub(super) fn sessions(&self) -> AtRevision<Vec<SessionLoad>> {

@@ -12,7 +12,7 @@ use switchboard_push::view::{FreshnessError, SessionLoad, View};
 use switchboard_wire::frames::WatcherFrame;
 use switchboard_wire::pages::{PackedPage, PageKind};
 use switchboard_wire::peer::{WatchFrame, WatchFrom};
-use switchboard_wire::watch::LastSeenAnswer;
+use switchboard_wire::watch::{LastSeenAnswer, WatchRequest};
 use tokio::sync::oneshot::error::TryRecvError;
 
 use super::Replica;
@@ -493,4 +493,26 @@ fn users_shown(world: &RandomDirectory) -> Vec<ConnectionId> {
         .collect();
     held.sort_unstable();
     held.into_iter().map(|(_, id)| id).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_replica_asks_for_a_revision_that_brings_no_frame() {
+    let world = RandomDirectory::new(1);
+    let (replica, mut follower) = replica();
+    take_all(&mut follower, world.snapshot());
+
+    let mut reached = replica.reach(7, Duration::from_secs(1));
+    for (waited_ms, is_asked) in [(1, false), (5, true)] {
+        let wait = tokio::time::timeout(Duration::from_millis(waited_ms), &mut reached);
+        assert!(wait.await.is_err());
+        let asked = replica.requests.take();
+        assert_eq!(asked == [WatchRequest::Reach(7)], is_asked, "{asked:?}");
+    }
+
+    let progress = WatchFrame::Progress {
+        revision: 7,
+        stamp: None,
+    };
+    take_all(&mut follower, vec![WatchItem::Frame(progress)]);
+    assert_eq!(reached.await, Ok(()));
 }

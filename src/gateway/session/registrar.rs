@@ -6,6 +6,9 @@
 //! and in order. The directory repeats its answer to a number that it has applied, and refuses one
 //! that comes too early. So the registrar learns each outcome exactly once.
 //!
+//! *Riders.* An unregistration that nobody awaits gets no batch of its own for [`RIDE_WAIT_MAX`].
+//! Each batch costs all nodes a flush.
+//!
 //! *A lost session* takes everything with it: registrations, batches in flight and waiting
 //! operations. The table still has all open sockets. A new session begins by registering them, each
 //! with the revision of its former grant: it gets its ownership back, or learns that another
@@ -61,6 +64,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// Longest such pause. An election takes a few of these.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
+/// Longest wait of a rider for another batch. With the commit, it takes less than 50 ms.
+const RIDE_WAIT_MAX: Duration = Duration::from_millis(45);
+
 /// Bytes that are counted for each operation besides its texts.
 const OP_BYTES: usize = 32;
 
@@ -79,6 +85,8 @@ pub(crate) enum RegistrarCommand {
     /// Unregisters a connection whose socket gets at most a `goodbye` any more. The sender is
     /// released when the directory has forgotten the connection, or its session is over.
     Unregister(Arc<Handle>, Reason, oneshot::Sender<()>),
+    /// Like [`Self::Unregister`], as a rider.
+    UnregisterSoon(Arc<Handle>, Reason),
     /// Unregisters a connection whose registered alias stands for it from now on. The connection
     /// keeps its serial and its topics. `done` ends when the directory has removed it.
     ReplaceByAlias {
@@ -119,6 +127,8 @@ pub(crate) struct Registrar<A> {
     /// Connections that wait for ownership and are registered once more.
     repeats: VecDeque<Arc<Handle>>,
     unregisters: VecDeque<Unregistration>,
+    /// Time until which `unregisters` may wait, if it has only riders.
+    riders_until: Option<Instant>,
     joins: TopicJoins,
     members: Members,
     takeovers: Takeovers,
@@ -184,6 +194,7 @@ impl<A: DirectoryClient> Registrar<A> {
             registers: BTreeMap::new(),
             repeats: VecDeque::new(),
             unregisters: VecDeque::new(),
+            riders_until: None,
             joins: TopicJoins::default(),
             members: Members::default(),
             takeovers: Takeovers::default(),
@@ -205,6 +216,7 @@ impl<A: DirectoryClient> Registrar<A> {
         loop {
             self.give_up_late();
             self.advance_members();
+            self.release_riders();
             self.send_what_is_due().await;
             self.probe();
             self.notify_idle();
@@ -241,7 +253,10 @@ impl<A: DirectoryClient> Registrar<A> {
             RegistrarCommand::RegisterWith(handle, topics) => self.register_with(&handle, topics),
             RegistrarCommand::Subscribe(subscribe) => self.subscribe_as_member(*subscribe),
             RegistrarCommand::Unregister(handle, reason, done) => {
-                self.unregister(&handle, reason, done)
+                self.unregister(&handle, reason, Some(done))
+            }
+            RegistrarCommand::UnregisterSoon(handle, reason) => {
+                self.unregister(&handle, reason, None)
             }
             RegistrarCommand::ReplaceByAlias {
                 former,
@@ -257,7 +272,10 @@ impl<A: DirectoryClient> Registrar<A> {
                     .filter(|handle| handle.is_pending())
                     .collect();
             }
-            RegistrarCommand::WhenIdle(waiter) => self.idle.push(waiter),
+            RegistrarCommand::WhenIdle(waiter) => {
+                self.riders_until = None;
+                self.idle.push(waiter);
+            }
         }
 
         self.note_wait();
@@ -326,7 +344,13 @@ impl<A: DirectoryClient> Registrar<A> {
         }));
     }
 
-    fn unregister(&mut self, handle: &Arc<Handle>, reason: Reason, done: oneshot::Sender<()>) {
+    /// Unregisters a connection; without `done`, as a rider.
+    fn unregister(
+        &mut self,
+        handle: &Arc<Handle>,
+        reason: Reason,
+        done: Option<oneshot::Sender<()>>,
+    ) {
         self.table.leave_topics(handle.serial());
         if !handle.is_present() {
             self.table.subscriptions().end_memberships(handle.serial());
@@ -336,13 +360,28 @@ impl<A: DirectoryClient> Registrar<A> {
         // If the directory has nothing to remove, dropping `done` releases the caller.
         let was_there = self.table.leave(handle);
         let was_sent = self.take_unsent(handle.serial()).is_none();
-        if was_there && was_sent && self.epoch.is_some() {
-            self.unregisters.push_back(Unregistration {
-                serial: handle.serial(),
-                reason,
-                done: Some(done),
-            });
+        if !was_there || !was_sent || self.epoch.is_none() {
+            return;
         }
+
+        if done.is_some() {
+            self.riders_until = None;
+        } else if self.unregisters.is_empty() {
+            self.riders_until = Some(Instant::now() + RIDE_WAIT_MAX);
+        }
+        self.unregisters.push_back(Unregistration {
+            serial: handle.serial(),
+            reason,
+            done,
+        });
+    }
+
+    /// Ends the wait of the riders when their time is over, or when they are worth a batch.
+    fn release_riders(&mut self) {
+        let is_worth_a_batch = self.unregisters.len() >= self.limits.batch_ops;
+        self.riders_until
+            .take_if(|until| is_worth_a_batch || *until <= Instant::now());
+        self.note_wait();
     }
 
     fn replace_by_alias(&mut self, former: &Handle, alias: Arc<Handle>, done: oneshot::Sender<()>) {
@@ -355,16 +394,20 @@ impl<A: DirectoryClient> Registrar<A> {
         let Some(epoch) = self.epoch else { return };
         match self.take_unsent(serial) {
             Some(_) => grant_unlisted(former, epoch),
-            None => self.unregisters.push_back(Unregistration {
-                serial,
-                reason: Reason::Closed,
-                done: Some(done),
-            }),
+            None => {
+                self.riders_until = None;
+                self.unregisters.push_back(Unregistration {
+                    serial,
+                    reason: Reason::Closed,
+                    done: Some(done),
+                });
+            }
         }
     }
 
     fn forget_one(&mut self, id: ConnectionId) {
         if self.epoch == Some(id.epoch) && self.table.get(id.serial).is_none() {
+            self.riders_until = None;
             self.unregisters.push_back(Unregistration {
                 serial: id.serial,
                 reason: Reason::Closed,
@@ -373,8 +416,10 @@ impl<A: DirectoryClient> Registrar<A> {
         }
     }
 
+    /// Number of the operations that need a batch. Riders do not.
     fn queued(&self) -> usize {
-        let connections = self.registers.len() + self.repeats.len() + self.unregisters.len();
+        let unregisters = self.riders_until.map_or(self.unregisters.len(), |_| 0);
+        let connections = self.registers.len() + self.repeats.len() + unregisters;
         let reports = usize::from(self.members.is_report_due());
         connections + self.joins.queued() + self.joins.queued_memberships() + reports
     }
@@ -395,6 +440,7 @@ impl<A: DirectoryClient> Registrar<A> {
             .map(|since| since + self.limits.batch_wait)
             .into_iter()
             .chain(late_at)
+            .chain(self.riders_until)
             .chain(self.members.retry_at)
             .min()
     }
@@ -459,6 +505,7 @@ impl<A: DirectoryClient> Registrar<A> {
             handles.push(handle);
         }
 
+        self.riders_until = None;
         let mut waiters = Vec::new();
         while ops.len() - topic_ops < ops_max
             && let Some(next) = self.unregisters.pop_front()
@@ -667,6 +714,7 @@ impl<A: DirectoryClient> Registrar<A> {
         self.takeovers.is_probing = false;
         self.repeats.clear();
         self.unregisters.clear();
+        self.riders_until = None;
         self.joins.forget();
         self.members.forget();
         self.waiting_since = None;

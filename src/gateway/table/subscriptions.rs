@@ -280,13 +280,14 @@ impl Subscriptions {
             .map_or(0, |topic| topic.subscribers.len())
     }
 
-    /// Topics with this prefix and their numbers of subscribers, in no order.
-    pub(crate) fn counts(&self, prefix: &str) -> Vec<(Arc<str>, u64)> {
+    /// Topics with this prefix and several subscribers, with their numbers, in no order. Most
+    /// topics have one, and their names are not even read.
+    pub(crate) fn shared_topics(&self, prefix: &str) -> Vec<(Arc<str>, u64)> {
         let state = self.state();
         let topics = state
             .by_topic
             .iter()
-            .filter(|(name, topic)| name.starts_with(prefix) && topic.subscribers.len() > 0);
+            .filter(|(name, topic)| topic.subscribers.len() > 1 && name.starts_with(prefix));
         topics
             .map(|(name, topic)| (Arc::clone(name), topic.subscribers.len() as u64))
             .collect()
@@ -555,9 +556,12 @@ mod tests {
             [[8], [7]]
         );
         assert_eq!(
-            (all.counts(""), all.of_connection(7)),
-            (vec![("a".into(), 1)], topics(&["a", "b"]))
+            (all.shared_topics(""), all.of_connection(7)),
+            (Vec::new(), topics(&["a", "b"]))
         );
+        all.subscribe(9, &topics(&["a"]), 9).unwrap();
+        assert_eq!(all.shared_topics(""), [("a".into(), 2)]);
+        all.leave(9);
         all.leave(7);
         assert_eq!((all.emptied(), all.totals()), (topics(&["b"]), (1, 1)));
         all.leave(8);

@@ -1,12 +1,11 @@
 //! Topics with subscribers on the most gateways. A frozen copy of the state provides the list, so
 //! that nothing else waits for it.
 
-use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use switchboard_api::{StateError, TopicsRequest};
-use switchboard_directory::{Directory, Topic, scope};
+use switchboard_directory::{Directory, Topic};
 use switchboard_push::view::AtRevision;
 use switchboard_runtime::threads;
 use tokio::sync::Semaphore;
@@ -54,34 +53,16 @@ impl Topics {
 /// Lists topics with the most gateways first, then by name, and then the other topics in
 /// `request.also`. Beside the copy, memory holds only as many topics as were requested.
 fn top_topics(frozen: &Directory, request: &TopicsRequest) -> AtRevision<Vec<Topic>> {
-    let candidates = frozen
-        .topics(&request.prefix)
-        .filter(|found| scope::has_prefix(&found.topic, &request.prefix));
+    let widest = frozen.widest_topics(&request.prefix, request.limit);
+    let listed: HashSet<&Arc<str>> = widest.iter().collect();
+    let others = request.also.iter().filter(|topic| !listed.contains(topic));
 
-    let mut heap = BinaryHeap::with_capacity(request.limit + 1);
-    for Topic { topic, sessions } in candidates {
-        // The top of the heap is the last of the list: fewest gateways, then last by name.
-        heap.push((Reverse(sessions.len()), topic, sessions));
-        if heap.len() > request.limit {
-            heap.pop();
-        }
-    }
-
-    let sorted = heap.into_sorted_vec().into_iter();
-    let mut value: Vec<Topic> = sorted
-        .map(|(_, topic, sessions)| Topic { topic, sessions })
-        .collect();
-
-    let listed: HashSet<Arc<str>> = value.iter().map(|topic| Arc::clone(&topic.topic)).collect();
-    for topic in request.also.iter().filter(|topic| !listed.contains(*topic)) {
-        let sessions = frozen.sessions_of(topic);
-        if !sessions.is_empty() {
-            value.push(Topic {
-                topic: Arc::clone(topic),
-                sessions,
-            });
-        }
-    }
+    let with_sessions = |topic: &Arc<str>| Topic {
+        topic: Arc::clone(topic),
+        sessions: frozen.sessions_of(topic),
+    };
+    let all = widest.iter().chain(others).map(with_sessions);
+    let value = all.filter(|topic| !topic.sessions.is_empty()).collect();
 
     AtRevision {
         value,

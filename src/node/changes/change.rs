@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use switchboard_directory::{Event, MemberEvent, Revision};
+use switchboard_directory::{Event, InboxEvent, MemberEvent, Revision};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::framed::{self, Encoded};
 use switchboard_wire::frames::WatchMessage;
@@ -24,6 +24,9 @@ use super::user_index::{EventIndex, EventPlace, RUN_BYTES, STEP_BYTES, UserEvent
 /// Estimated memory of a change besides its fields: the overhead of three allocations, and its
 /// entry in the queue.
 const OVERHEAD_BYTES: usize = 96;
+
+/// Estimated memory of an event about an inbox, beside the name of its user.
+const INBOX_EVENT_BYTES: usize = 112;
 
 /// Size from which a frame is compressed. Smaller ones have too few similar events.
 const COMPRESSED_FROM_BYTES: usize = 512;
@@ -49,6 +52,8 @@ pub(crate) struct Change {
     /// Whether an event has a `deliver_url`, whose credentials are in plain text here.
     has_url: bool,
     members: Option<Box<RetainedMembers>>,
+    /// Events about inboxes. A change with these has no others.
+    inboxes: Box<[InboxEvent]>,
     /// Decoded events, which readers share as long as one of them has them.
     events: Lock<Weak<Vec<Event>>>,
 }
@@ -95,9 +100,33 @@ impl Change {
             len: narrow(events.len()),
             has_url: events.iter().any(has_url),
             members: (!members.is_empty()).then(|| Box::new(RetainedMembers::new(members))),
+            inboxes: Box::default(),
             events: Lock::new(Arc::downgrade(&events)),
         };
         (Arc::new(change), events)
+    }
+
+    /// Change without events for replicas. It has its time, and perhaps events about inboxes.
+    pub(super) fn without_frame(
+        revision: Revision,
+        at_ms: u64,
+        inboxes: Vec<InboxEvent>,
+    ) -> Arc<Self> {
+        let owners = Owners::default();
+        let (change, _) = Self::new(revision, at_ms, Vec::new(), Vec::new(), Vec::new(), owners);
+        let change = Arc::into_inner(change).expect("it was just made");
+        Arc::new(change.with_inboxes(inboxes))
+    }
+
+    pub(super) fn with_inboxes(self, inboxes: Vec<InboxEvent>) -> Self {
+        Self {
+            inboxes: inboxes.into(),
+            ..self
+        }
+    }
+
+    pub(crate) fn inboxes(&self) -> &[InboxEvent] {
+        &self.inboxes
     }
 
     /// Stored form. Blocks if the end of a session is not listed yet.
@@ -122,6 +151,15 @@ impl Change {
     /// Copy without the names and texts of removed apps; `None` if the change has none. Blocks.
     pub(super) fn without_removed(&self, live: &LiveApps) -> Option<Arc<Self>> {
         let mut eraser = Eraser::new(live, self.revision);
+        if !self.inboxes.is_empty() {
+            let mut inboxes = self.inboxes.to_vec();
+            for event in &mut inboxes {
+                eraser.inbox(event);
+            }
+            let erased = || Self::without_frame(self.revision, self.at_ms, inboxes);
+            return eraser.has_erased.then(erased);
+        }
+
         let mut events = Arc::unwrap_or_clone(self.events());
         for event in &mut events {
             eraser.event(event);
@@ -209,6 +247,7 @@ impl Change {
             len: narrow(len),
             has_url: false,
             members,
+            inboxes: Box::default(),
             events: Lock::default(),
         };
         change.compress();
@@ -244,9 +283,10 @@ impl Change {
         }
     }
 
-    /// Number of events, including member events.
+    /// Number of events, including those about members and inboxes.
     pub(super) fn len(&self) -> usize {
-        self.len as usize + self.members.as_deref().map_or(0, RetainedMembers::len)
+        let members = self.members.as_deref().map_or(0, RetainedMembers::len);
+        self.len as usize + members + self.inboxes.len()
     }
 
     /// Member events, if there are any.
@@ -343,8 +383,13 @@ impl Change {
         };
         let ends: usize = self.ends.iter().map(closed).sum();
         let members = self.members.as_deref().map_or(0, RetainedMembers::bytes);
+        let inboxes: usize = self
+            .inboxes
+            .iter()
+            .map(|it| INBOX_EVENT_BYTES + it.user.len())
+            .sum();
 
-        fixed + frame + self.steps() * STEP_BYTES + ends + members + self.owners.bytes()
+        fixed + frame + self.steps() * STEP_BYTES + ends + members + inboxes + self.owners.bytes()
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use switchboard_directory::scope::{self, Membership};
-use switchboard_directory::{Apps, Event, MemberEvent, Revision};
+use switchboard_directory::{Apps, Event, InboxEvent, MemberEvent, Revision};
 
 /// Name in place of each user and topic.
 const ERASED: &str = "-";
@@ -75,6 +75,10 @@ impl<'a> Eraser<'a> {
         if self.name(&mut event.topic) {
             event.user = ERASED.into();
         }
+    }
+
+    pub(super) fn inbox(&mut self, event: &mut InboxEvent) {
+        self.name(&mut event.user);
     }
 
     /// Erases a stored name if its app is removed, and returns whether it is.

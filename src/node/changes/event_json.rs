@@ -1,8 +1,9 @@
 //! JSON objects of a change, as feeds and histories show them.
 
 use bytes::Bytes;
+use switchboard_api::FeedRequest;
 use switchboard_directory::scope::{Membership, bare};
-use switchboard_directory::{ConnectionId, Event, Revision};
+use switchboard_directory::{ConnectionId, Event, InboxEvent, Revision};
 use switchboard_wire::http::EventLine;
 
 use super::member_events::MemberRecord;
@@ -220,6 +221,22 @@ pub(crate) fn member_lines<'a>(
     lines.into_iter().flatten()
 }
 
+/// Line about an inbox with overdue messages.
+pub(crate) fn inbox_line<'a>(
+    event: &'a InboxEvent,
+    revision: Revision,
+    at: &'a str,
+) -> EventLine<'a> {
+    EventLine {
+        kind: FeedRequest::INBOX_TYPE,
+        user: Some(bare(&event.user)),
+        position: Some(&event.position),
+        count: Some(event.count),
+        at: Some(at),
+        ..blank(revision)
+    }
+}
+
 fn blank(revision: Revision) -> EventLine<'static> {
     EventLine {
         revision,
@@ -235,6 +252,8 @@ fn blank(revision: Revision) -> EventLine<'static> {
         meta: None,
         meta_version: None,
         reason: None,
+        position: None,
+        count: None,
         at: None,
         mark: None,
         cause: None,

@@ -8,13 +8,14 @@ mod gap;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use switchboard_directory::{Apps, Directory, Event, MemberEvent, Revision, scope};
+use switchboard_directory::{Apps, Directory, Event, InboxEvent, MemberEvent, Revision, scope};
 use switchboard_runtime::threads;
 use tokio::sync::{Notify, watch};
 
 use super::change::Change;
 use super::closed_connections::RetainedSessionEnd;
 use super::erasure::LiveApps;
+use super::feed_index::FeedIndex;
 use super::interests::Interests;
 use super::owners::Owners;
 use super::user_index::{EventIndex, EventPlace, IndexKey};
@@ -63,6 +64,7 @@ pub(crate) struct WatchHub {
     retention: Retention,
     pub(super) key: IndexKey,
     pub(crate) interests: Arc<Interests>,
+    pub(crate) feeds: Arc<FeedIndex>,
 }
 
 /// Values that only wait to be freed.
@@ -145,6 +147,7 @@ impl WatchHub {
             apps: watch::Sender::new(None),
             retention,
             interests: Arc::default(),
+            feeds: Arc::default(),
         }
     }
 
@@ -161,6 +164,7 @@ impl WatchHub {
         if self.retention.events == 0 {
             self.held().floor = revision;
         } else if !events.is_empty() || !members.is_empty() {
+            self.feeds.note(revision, &events, &members);
             let (change, events) = Change::new(revision, at_ms, events, ends, members, owners);
             self.retain(&change, &events);
 
@@ -182,10 +186,17 @@ impl WatchHub {
     /// the graces of webhooks, on which all leaders must agree.
     pub(crate) fn retain_tick(&self, revision: Revision, at_ms: u64) {
         if self.retention.events > 0 {
-            let owners = Owners::default();
-            let (change, events) =
-                Change::new(revision, at_ms, Vec::new(), Vec::new(), Vec::new(), owners);
-            self.retain(&change, &events);
+            let change = Change::without_frame(revision, at_ms, Vec::new());
+            self.retain(&change, &Arc::default());
+        }
+    }
+
+    /// Retains the events about inboxes, before their revision is published. It has no others.
+    pub(crate) fn retain_inboxes(&self, revision: Revision, at_ms: u64, events: Vec<InboxEvent>) {
+        if self.retention.events > 0 && !events.is_empty() {
+            self.feeds.note_inboxes(revision, &events);
+            let change = Change::without_frame(revision, at_ms, events);
+            self.retain(&change, &Arc::default());
         }
     }
 
@@ -297,6 +308,7 @@ impl WatchHub {
             };
         });
         self.interests.restart(revision);
+        self.feeds.restart(revision);
     }
 
     /// Subscribes to the position of the state machine.

@@ -6,6 +6,7 @@ mod compression;
 pub(super) mod erasure;
 pub(super) mod event_json;
 pub(super) mod expiry;
+pub(super) mod feed_index;
 pub(super) mod files;
 pub(super) mod hub;
 pub(super) mod interests;

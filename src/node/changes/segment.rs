@@ -1,18 +1,19 @@
 //! Segment: all changes of a range of revisions, as a node stores them and sends them to another.
 //!
 //! ```text
-//! "SWBEVTS" format(1)    8 bytes
+//! "SWBEVTS" format       8 bytes
 //! crc32(u32 LE)          of all that follows
 //! length(u32 LE)         of the record
 //! bytes                  a `SegmentRecord` in postcard, as one LZ4 block
 //! ```
+//! In format 2, the events about inboxes follow that record. A segment without any has format 1.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use switchboard_directory::Revision;
+use switchboard_directory::{InboxEvent, Revision};
 
 use super::change::{Change, ChangeRecord};
 use super::compression::decompress;
@@ -21,6 +22,10 @@ use super::user_index::{IndexKey, Tag, UserEvent};
 
 const MAGIC: &[u8; 7] = b"SWBEVTS";
 const FORMAT: u8 = 1;
+const FORMAT_WITH_INBOXES: u8 = 2;
+
+/// Events about inboxes, by revision.
+type InboxEvents = BTreeMap<Revision, Vec<InboxEvent>>;
 
 /// All changes after the revision `after`, up to and including `until`.
 #[derive(Debug, Clone)]
@@ -64,7 +69,20 @@ impl Segment {
             app_starts: self.app_starts.clone(),
             changes: self.changes.iter().map(|change| change.record()).collect(),
         };
-        seal(&postcard::to_allocvec(&record).expect("a segment has a binary form"))
+        let with_inboxes = self.changes.iter().filter(|it| !it.inboxes().is_empty());
+        let inboxes: InboxEvents = with_inboxes
+            .map(|it| (it.revision, it.inboxes().to_vec()))
+            .collect();
+
+        let (format, bytes) = if inboxes.is_empty() {
+            (FORMAT, postcard::to_allocvec(&record))
+        } else {
+            (
+                FORMAT_WITH_INBOXES,
+                postcard::to_allocvec(&(record, inboxes)),
+            )
+        };
+        seal(format, &bytes.expect("a segment has a binary form"))
     }
 
     /// Decodes and checks a segment that has the revision `until`, and cuts later changes off.
@@ -81,7 +99,12 @@ impl Segment {
         until: Revision,
         key: Option<IndexKey>,
     ) -> io::Result<Self> {
-        let record: SegmentRecord = postcard::from_bytes(&unseal(bytes)?).map_err(invalid)?;
+        let (format, plain) = unseal(bytes)?;
+        let decoded = match format {
+            FORMAT => postcard::from_bytes(&plain).map(|record| (record, InboxEvents::new())),
+            _ => postcard::from_bytes(&plain),
+        };
+        let (record, mut inboxes): (SegmentRecord, _) = decoded.map_err(invalid)?;
         if until <= record.after || until > record.until {
             return Err(invalid(format!("it lacks the revision {until}")));
         }
@@ -101,7 +124,8 @@ impl Segment {
             }
 
             previous = change.revision;
-            changes.push(Arc::new(change));
+            let of_inboxes = inboxes.remove(&change.revision).unwrap_or_default();
+            changes.push(Arc::new(change.with_inboxes(of_inboxes)));
             if key.is_some() {
                 tags.push(of_change.into());
             }
@@ -118,19 +142,19 @@ impl Segment {
 }
 
 /// Compresses a record, and puts the head before it.
-pub(super) fn seal(record: &[u8]) -> Vec<u8> {
+pub(super) fn seal(format: u8, record: &[u8]) -> Vec<u8> {
     let compressed = lz4_flex::compress_prepend_size(record);
     let checksum = crc32fast::hash(&compressed).to_le_bytes();
-    [&MAGIC[..], &[FORMAT], &checksum, &compressed].concat()
+    [&MAGIC[..], &[format], &checksum, &compressed].concat()
 }
 
-/// Checks the head, and returns the record behind it.
-pub(super) fn unseal(bytes: &[u8]) -> io::Result<Vec<u8>> {
-    let body = match bytes.strip_prefix(MAGIC) {
-        Some([FORMAT, body @ ..]) => body,
+/// Checks the head, and returns the format and the record behind it.
+pub(super) fn unseal(bytes: &[u8]) -> io::Result<(u8, Vec<u8>)> {
+    let (format, body) = match bytes.strip_prefix(MAGIC) {
+        Some([format @ (FORMAT | FORMAT_WITH_INBOXES), body @ ..]) => (*format, body),
         Some([format, ..]) => {
             return Err(invalid(format!(
-                "it has format {format}, and this release reads {FORMAT}"
+                "it has format {format}, and this release reads up to {FORMAT_WITH_INBOXES}"
             )));
         }
         _ => return Err(invalid("it is no file of events")),
@@ -138,7 +162,7 @@ pub(super) fn unseal(bytes: &[u8]) -> io::Result<Vec<u8>> {
 
     body.split_first_chunk()
         .filter(|(checksum, rest)| u32::from_le_bytes(**checksum) == crc32fast::hash(rest))
-        .and_then(|(_, compressed)| decompress(compressed))
+        .and_then(|(_, compressed)| Some((format, decompress(compressed)?)))
         .ok_or_else(|| invalid("it is damaged"))
 }
 

@@ -156,7 +156,7 @@ fn a_golden_segment_has_everything_but_the_urls() {
     golden::check(&fixture, &sample().encode());
 
     let bytes = golden::read(&fixture);
-    assert!(!String::from_utf8_lossy(&unseal(&bytes).unwrap()).contains("password"));
+    assert!(!String::from_utf8_lossy(&unseal(&bytes).unwrap().1).contains("password"));
 
     let hub = backfilled(100, 5, |until| Segment::decode(&bytes, until).ok());
     assert_eq!(hub.segment(0, 5).unwrap().encode(), bytes);
@@ -166,6 +166,26 @@ fn a_golden_segment_has_everything_but_the_urls() {
     );
     assert_eq!(hub.start_of(Some("shop")), 2);
     assert_eq!(hub.for_replicas_after(0, 1).unwrap_err().floor, 5);
+}
+
+#[test]
+fn a_golden_segment_of_format_2_has_the_events_about_inboxes() {
+    let events = vec![switchboard_directory::InboxEvent {
+        user: "ann".into(),
+        position: "a-00000001".into(),
+        count: 2,
+    }];
+    let mut segment = sample();
+    segment.until = 6;
+    segment
+        .changes
+        .push(super::change::Change::without_frame(6, 60, events.clone()));
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/events-2.hex");
+    golden::check(&fixture, &segment.encode());
+
+    let bytes = golden::read(&fixture);
+    let hub = backfilled(100, 6, |until| Segment::decode(&bytes, until).ok());
+    assert_eq!(hub.change(6).unwrap().inboxes(), events);
 }
 
 #[test]
@@ -181,7 +201,7 @@ fn every_damaged_or_missing_byte_is_noticed() {
 
 #[test]
 fn a_random_record_with_a_right_checksum_is_refused_or_usable() {
-    let record = unseal(&sample().encode()).unwrap();
+    let (format, record) = unseal(&sample().encode()).unwrap();
     let mut rng = fastrand::Rng::with_seed(1);
     let mut accepted = 0;
 
@@ -191,7 +211,7 @@ fn a_random_record_with_a_right_checksum_is_refused_or_usable() {
             changed[rng.usize(..record.len())] = rng.u8(..) >> rng.u8(..8);
         }
 
-        let bytes = seal(&changed);
+        let bytes = seal(format, &changed);
         let hub = backfilled(100, 5, |until| Segment::decode(&bytes, until).ok());
         if let Some(segment) = hub.segment(0, 5) {
             Segment::decode(&segment.encode(), 5).unwrap();

@@ -5,6 +5,7 @@
 //! that moment and before anything later.
 
 pub(super) mod history;
+mod inboxes;
 mod members;
 mod offline_grace;
 #[cfg(test)]
@@ -29,6 +30,7 @@ use tokio::time::Instant;
 use crate::changes::change::Change;
 use crate::changes::closed_connections::ClosedConnections;
 use crate::changes::event_json;
+use crate::changes::feed_index::{FeedKey, IndexedFeed};
 use crate::changes::hub::{BACKFILLING, Position, WatchHub};
 use crate::changes::member_events::MemberCursor;
 use crate::log::view::LastConfirmedRead;
@@ -98,6 +100,8 @@ struct FeedReader {
     /// Whether lines contain the mark to resume after, because revision and number are not enough.
     includes_marks: bool,
     position: watch::Receiver<Position>,
+    /// Entry in the index of filters; `None` for a reader of all changes.
+    indexed: Option<IndexedFeed>,
     restarts: u64,
     /// Start of the reader's app, when the reader began, or the floor if that was higher.
     app_start: Revision,
@@ -171,7 +175,10 @@ impl Feeds {
             return Err(FeedError::Compacted { oldest: floor });
         }
 
+        // The time of any change can end a grace of a webhook.
+        let key = key_of(&request).filter(|_| takeover.is_none());
         let reader = FeedReader {
+            indexed: key.map(|key| self.hub.feeds.add(key)),
             feeds: Arc::clone(self),
             includes_marks: takeover.is_none() && !request.offline_after.is_zero(),
             absences: Absences::new(request.offline_after),
@@ -283,6 +290,10 @@ impl FeedReader {
                 return None;
             }
 
+            if let Some(indexed) = &self.indexed {
+                self.cursor = indexed.skip(self.cursor, applied);
+            }
+
             // A reader that fell behind the retained changes learns that when it resumes with its
             // mark.
             self.changes = hub.after(self.cursor, CHANGES_PER_READ).ok()?.into();
@@ -306,9 +317,21 @@ impl FeedReader {
 
             let quiet = PROGRESS_EVERY.saturating_sub(self.last_line_at.elapsed());
             let wait = due.map_or(quiet, |due| quiet.min(due));
-            if let Ok(Err(_)) = Deadline::after(wait).limit(self.position.changed()).await {
+            if let Ok(Err(_)) = Deadline::after(wait).limit(self.next_change()).await {
                 return None;
             }
+        }
+    }
+
+    /// Waits until there may be a change to read. Fails if the node has ended.
+    async fn next_change(&mut self) -> Result<(), watch::error::RecvError> {
+        match &self.indexed {
+            Some(indexed) if !indexed.has_unread(self.cursor) => {
+                indexed.woken().await;
+                Ok(())
+            }
+            // The index learns of a change before the position moves.
+            _ => self.position.changed().await,
         }
     }
 
@@ -350,6 +373,7 @@ impl FeedReader {
                 expansion.members = Some(members);
             }
         } else {
+            self.queue_inboxes(&change, &at);
             self.cursor = change.revision;
             return Some(());
         }
@@ -542,6 +566,28 @@ impl FeedReader {
             }
         }
     }
+}
+
+/// Names to which all lines of a feed belong, except those about gateways; `None` for any name.
+fn key_of(request: &FeedRequest) -> Option<FeedKey> {
+    if let Some(user) = &request.user {
+        return Some(FeedKey::Name(user.as_str().into()));
+    }
+
+    if let Some(topic) = request
+        .topic
+        .as_ref()
+        .filter(|_| request.bare_prefix().is_none())
+    {
+        let start = scope::stored(request.app(), topic.prefix());
+        return Some(if topic.is_literal() {
+            FeedKey::Name(start)
+        } else {
+            FeedKey::Prefix(start)
+        });
+    }
+    let prefix = request.prefix.as_deref()?;
+    Some(FeedKey::Prefix(prefix.into()))
 }
 
 /// Whether the filter may want a line of this event, as far as that is known without encoding it.

@@ -547,3 +547,25 @@ async fn what_retention_costs() {
     }
     println!("a history: {:?}", histories.elapsed() / 1000);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_filtered_feed_sleeps_through_more_changes_than_are_retained() {
+    let mut node = LoneNode::new(10);
+    let epoch = apply(&mut node, open("gw-1"));
+    let mut serial = 0;
+
+    for (user, prefix) in [(Some("bob"), None), (None, Some("b"))] {
+        let request = FeedRequest {
+            user: user.map(str::to_owned),
+            prefix: prefix.map(str::to_owned),
+            types: vec!["connection.opened".into()],
+            ..FeedRequest::default()
+        };
+        let mut feed = node.feed(request).unwrap();
+        for user in ["alice"; 300].into_iter().chain(["bob"]) {
+            serial += 1;
+            apply(&mut node, batch(epoch, vec![register(serial, user)]));
+        }
+        assert_eq!(types(&mut feed, 1).await, ["connection.opened bob"]);
+    }
+}

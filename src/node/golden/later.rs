@@ -7,11 +7,11 @@ use switchboard_directory::scope::{Membership, scoped};
 use switchboard_directory::{
     ApiKey, App, AppChange, AppCommand, AppEvent, AppSettings, AppWebhook, Attachment,
     AttachmentCommand, AttachmentId, AuditRecord, Batch, Command, ConnectionId, DeadLetter,
-    Directory, Entry, Event, Failing, FeedPlace, GatewayAddresses, Handover, KeyHash,
-    MemberCommand, MemberRule, MessageRule, MessageRules, Op, OpenSession, Per, Policy, Reason,
-    ReceiverProgress, ReceiverReport, Register, Retention, Revocation, Role, RuleChange,
-    RuleCommand, Secret, StoreChoice, StoreWrite, StreamKind, UrlOwner, Webhook, WebhookCommand,
-    WebhookReport,
+    Directory, Entry, Event, Failing, FeedPlace, GatewayAddresses, Handover, InboxEvent,
+    InboxReport, KeyHash, MemberCommand, MemberRule, MessageRule, MessageRules, Op, OpenSession,
+    Per, Policy, Reason, ReceiverProgress, ReceiverReport, Register, Retention, Revocation, Role,
+    RuleChange, RuleCommand, Secret, StoreChoice, StoreWrite, StreamKind, UrlOwner, Webhook,
+    WebhookCommand, WebhookReport,
 };
 use switchboard_wire::frames::WatchMessage;
 use switchboard_wire::http::{FailingGateway, PushCounts, PushStats, ServerEndCause};
@@ -300,6 +300,7 @@ fn rule(name: &str) -> Arc<MessageRule> {
         users,
         retention,
         is_preset: name == "inboxes",
+        unconfirmed_after_s: None,
     })
 }
 
@@ -867,4 +868,32 @@ fn the_writes_of_the_message_store_have_format_14() {
 
     let progress = check_format(14, &entries, &[14, 14], &directory).store_progress();
     assert_eq!((progress.revision, progress.is_replicated), (2, true));
+}
+
+#[test]
+fn reports_about_inboxes_and_their_rules_have_format_16() {
+    let rule = MessageRule {
+        unconfirmed_after_s: Some(30),
+        ..Arc::unwrap_or_clone(rule("chat"))
+    };
+    let put = RuleCommand::Put {
+        rule: Arc::new(rule.clone()),
+        generation: 7,
+        store: StoreChoice::new(1, false),
+    };
+    let event = InboxEvent {
+        user: "ann".into(),
+        position: "a-00000001".into(),
+        count: 2,
+    };
+    let reports = [7, 8].map(|generation| InboxReport {
+        generation,
+        event: event.clone(),
+    });
+    let commands = [Command::Rule(put), Command::ReportInboxes(reports.into())];
+    let (entries, directory) = applied(commands.map(|command| vec![command]).into());
+
+    let mut read = check_format(16, &entries, &[16, 16], &directory);
+    assert_eq!(read.message_rules().named("chat"), Some(&rule));
+    assert_eq!(read.apply(9, &entries[1]).inbox_events, [event]);
 }

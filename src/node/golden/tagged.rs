@@ -244,6 +244,7 @@ fn reports_and_close_codes_keep_their_form() {
         reason: "signature".into(),
         count: 5,
         age_ms: 6,
+        addresses: 0,
     };
     let report = Box::new(ProcessReport {
         unready: Some("draining".into()),

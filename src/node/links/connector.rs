@@ -13,7 +13,7 @@ use switchboard_runtime::net::tls::PeerRole;
 use switchboard_runtime::net::{CONNECT_TIMEOUT, Stream};
 use switchboard_runtime::random;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
 /// Lifetime of a relayed link, before jitter. The log replaces an ended link within
 /// milliseconds, by a direct one if that works again.
@@ -49,6 +49,10 @@ impl raft::Connect for Connector {
             let end = Box::pin(sleep(random::jittered(RELAYED_FOR, 0.3)));
             Ok(Box::new(RelayedLink { stream, end }) as Box<dyn raft::Stream>)
         })
+    }
+
+    fn doubt(&self, address: &str, began: Instant) {
+        self.0.doubt(address, began);
     }
 }
 

@@ -157,7 +157,7 @@ impl PeerListener {
                     let this = self.clone();
                     let stop = stop.clone();
                     let serve = async move {
-                        let greeted = match greet(stream, &this.identity, this.cluster()).await {
+                        let greeted = match greet(stream, &this.identity, cluster_mark(&this.raft)).await {
                             Ok(greeted) => greeted,
                             Err(error) => {
                                 telemetry::peer_refused(&this.api.limits.process, &error);
@@ -174,15 +174,6 @@ impl PeerListener {
                 }
             }
         }
-    }
-
-    /// Id of this node's cluster, and the revision that this node has applied or loads.
-    fn cluster(&self) -> Option<ClusterMark> {
-        let status = self.raft.status();
-        status.cluster_id.map(|id| ClusterMark {
-            id,
-            revision: status.applied.max(status.snapshot.unwrap_or(0)),
-        })
     }
 
     async fn serve_link(
@@ -326,6 +317,15 @@ impl PeerListener {
             }
         }
     }
+}
+
+/// Id of this node's cluster, and the revision that this node has applied or loads.
+fn cluster_mark(raft: &Raft) -> Option<ClusterMark> {
+    let status = raft.status();
+    status.cluster_id.map(|id| ClusterMark {
+        id,
+        revision: status.applied.max(status.snapshot.unwrap_or(0)),
+    })
 }
 
 /// Ends a watch before it has begun, so that the watcher asks another node.

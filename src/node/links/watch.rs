@@ -19,11 +19,12 @@ use std::time::Duration;
 use metrics::Histogram;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Revision;
+use switchboard_peer::InnerWatch;
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{Encoded, FrameReader};
-use switchboard_runtime::net::{ReadHalf, WriteHalf};
+use switchboard_runtime::net::{ReadHalf, Stream, WriteHalf};
 use switchboard_wire::frames::{WatchMessage, WatcherFrame};
-use switchboard_wire::peer::{Leader, WatchFrame, WatchFrom};
+use switchboard_wire::peer::{FRAME_BYTES_MAX, Leader, WatchFrame, WatchFrom};
 use switchboard_wire::watch::{
     LAST_SEEN_UNDER_WAY, LastSeenAnswer, LastSeenRequest, WatchAnswer, WatchRequest,
 };
@@ -99,6 +100,24 @@ struct Watcher<'a> {
 }
 
 impl Watches {
+    /// Opens a watch for the gateway in this process.
+    pub(crate) fn open_inner(&self, start: WatchFrom) -> InnerWatch {
+        let (stream, own_end) = Stream::pipe();
+        let (reader, writer) = own_end.into_split();
+        let requests = FrameReader::new(reader, FRAME_BYTES_MAX);
+
+        let watches = self.clone();
+        let server = async move {
+            let error = watches.serve(start, requests, writer).await.err();
+            tracing::debug!(error = error.map(display), "the inner watch ended");
+        };
+        InnerWatch {
+            stream,
+            cluster: super::cluster_mark(&self.raft),
+            server: Box::pin(server),
+        }
+    }
+
     /// Serves one watch until its link ends or this node can't go on.
     pub(crate) async fn serve(
         &self,

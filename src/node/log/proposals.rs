@@ -261,11 +261,13 @@ fn take_entry(waiting: &mut VecDeque<QueuedProposal>) -> (Entry, EntryCallers) {
 /// Whether a command shares its entry with no other. The revision of a new session is its epoch,
 /// and that of a new webhook is its id. The state right after the end of a session lists the
 /// connections that the end closed. The events of dropped members can fill a quarter of a frame.
+/// Feeds number the events about inboxes from 0.
 fn needs_own_entry(command: &Command) -> bool {
     command.is_tick()
         || matches!(
             command,
             Command::OpenSession(_)
+                | Command::ReportInboxes(_)
                 | Command::Webhook(_)
                 | Command::EndSession { .. }
                 | Command::Attachment(AttachmentCommand::Lose(_))
@@ -320,6 +322,7 @@ fn shared_bytes(command: &Command) -> usize {
         | Command::Rule(_)
         | Command::Member(_)
         | Command::WriteStore(_)
+        | Command::ReportInboxes(_)
         | Command::Webhook(_)
         | Command::App(_) => 0,
     }
@@ -371,6 +374,7 @@ fn is_essential(command: &Command) -> bool {
         | Command::PutKey(_)
         | Command::FirstKey(_)
         | Command::RecordAudit(_)
+        | Command::ReportInboxes(_)
         | Command::SealWebhook { .. }
         | Command::App(
             AppCommand::Put(_) | AppCommand::ReportWebhooks { .. } | AppCommand::ReportReceiver(_),

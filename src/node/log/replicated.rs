@@ -74,6 +74,8 @@ pub(crate) struct ReplicatedDirectory {
     session_ended: watch::Sender<()>,
     departure: watch::Sender<()>,
     access_changed: watch::Sender<()>,
+    /// Revision of the latest such change.
+    pub(crate) access_revision: Arc<AtomicU64>,
     rules_changed: watch::Sender<()>,
     urls: UrlCipher,
 }
@@ -145,6 +147,7 @@ impl ReplicatedDirectory {
             session_ended: watch::Sender::default(),
             departure: watch::Sender::default(),
             access_changed: watch::Sender::default(),
+            access_revision: Arc::default(),
             rules_changed: watch::Sender::default(),
             urls,
         }
@@ -181,6 +184,14 @@ impl ReplicatedDirectory {
         }
     }
 
+    /// Announces that keys or apps may have changed. The caller still holds the lock of the state.
+    fn publish_access(&self, directory: &Directory) {
+        self.hub.note_apps(directory);
+        self.access_revision
+            .store(directory.revision(), Ordering::SeqCst);
+        self.access_changed.send_replace(());
+    }
+
     /// Applies an entry under the lock of the state. Also returns the servers that it has ended.
     fn change_state(
         &self,
@@ -198,8 +209,7 @@ impl ReplicatedDirectory {
 
         // These follow under the lock, so that no reader finds them behind the state.
         if entry.commands.iter().any(can_end_access) {
-            self.hub.note_apps(&directory);
-            self.access_changed.send_replace(());
+            self.publish_access(&directory);
         }
         if let (Some(StoreFiles(store)), [Outcome::StoreWritten(true)]) =
             (&self.store, &applied.outcomes[..])
@@ -403,6 +413,7 @@ fn is_routine(command: &Command) -> bool {
             command,
             Command::Batch(_)
                 | Command::WriteStore(_)
+                | Command::ReportInboxes(_)
                 | Command::Member(MemberCommand::Release { .. } | MemberCommand::Expire { .. })
         )
 }
@@ -472,6 +483,8 @@ impl StateMachine for ReplicatedDirectory {
         if entry.is_tick() {
             self.hub.retain_tick(index, entry.at_ms);
         }
+        self.hub
+            .retain_inboxes(index, entry.at_ms, applied.inbox_events);
         let ends = RetainedSessionEnd::all(applied.ends, &server_ends);
         self.hub.publish(
             index,
@@ -540,8 +553,8 @@ impl StateMachine for ReplicatedDirectory {
         let former = {
             let mut directory = self.write();
             let former = std::mem::replace(&mut *directory, restored);
-            self.hub.note_apps(&directory);
-            self.access_changed.send_replace(());
+            self.publish_access(&directory);
+            self.reachability.note_gap();
             self.comeback.note_load(&directory);
             self.departed.note_gap(index);
             self.waiters.note_gap();

@@ -7,13 +7,13 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{
-    ConnectionId, ConnectionVisitor, Epoch, LiveConnection, MessageRules, Revision, Session,
-    StoreChoice, Stream, StreamKind,
+    ConnectionId, ConnectionVisitor, Directory, Epoch, LiveConnection, MessageRules, Revision,
+    Session, Skipped, StoreChoice, Stream, StreamKind, Wanted,
 };
 use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoints, FormerConnections,
-    FreshnessError, LINEARIZE_MAX, LocatedConnection, Outage, Reachability, SessionLoad, Sessions,
-    View, Waiters,
+    AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoint, Endpoints,
+    FormerConnections, FreshnessError, LINEARIZE_MAX, LocatedConnection, Outage, Reachability,
+    SessionLoad, Sessions, USERS_AT_ONCE, View, Waiters,
 };
 use switchboard_raft::Raft;
 use switchboard_runtime::clock;
@@ -136,22 +136,39 @@ impl View for NodeView {
         Some(directory.revision())
     }
 
+    fn count_of(&self, user: &str) -> Option<usize> {
+        Some(self.state.read().count_of(user))
+    }
+
     fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<SmallList<Endpoints>> {
         let directory = self.state.read();
         let mut left = ENDPOINTS_AT_ONCE;
 
         let look_up = |who| {
-            let live = match who {
-                Who::User(user) => directory.connections_of(&user),
-                Who::Holder(id) => directory.connection(id).into_iter().collect(),
-            };
-            left = left.checked_sub(live.len())?;
+            let mut value = SmallList::new();
+            match who {
+                Who::User(user) => directory.grants_of(&user, |id, granted, device| {
+                    if let Some(live) = directory.session(id.epoch) {
+                        value.push(Endpoint {
+                            id,
+                            granted,
+                            device,
+                            session: Arc::clone(live.session),
+                        });
+                    }
+                }),
+                Who::Holder(id) => {
+                    let found = directory.connection(id).map(located_connection);
+                    value.extend(found.map(Endpoint::from));
+                }
+            }
+            left = left.checked_sub(value.len())?;
 
-            let located = AtRevision {
-                value: live.into_iter().map(located_connection),
+            value.sort_unstable_by_key(|found| (found.granted, found.id));
+            Some(AtRevision {
+                value,
                 revision: directory.revision(),
-            };
-            Some(located.endpoints())
+            })
         };
         whom.map(look_up).collect()
     }
@@ -174,16 +191,25 @@ impl View for NodeView {
         after: Option<ConnectionId>,
         limit: usize,
     ) -> AtRevision<Vec<LocatedConnection>> {
-        // A page may be long, and applying should not wait for it.
-        let directory = self.state.frozen();
-        AtRevision {
+        let page = |directory: &Directory| AtRevision {
             value: directory
                 .scan(after)
                 .take(limit)
                 .map(located_connection)
                 .collect(),
             revision: directory.revision(),
+        };
+
+        // Applying should not wait for a long page.
+        if limit <= USERS_AT_ONCE {
+            page(&self.state.read())
+        } else {
+            page(&self.state.frozen())
         }
+    }
+
+    fn seek(&self, after: Option<ConnectionId>, budget: usize, is_wanted: &Wanted<'_>) -> Skipped {
+        self.state.read().seek(after, budget, is_wanted)
     }
 
     fn sessions(&self) -> AtRevision<Vec<SessionLoad>> {

@@ -127,7 +127,7 @@ fn receiver(url: &str) -> Option<String> {
 }
 
 fn share_a_type(one: &[Arc<str>], other: &[Arc<str>]) -> bool {
-    let is_default = |name: &Arc<str>| !FeedRequest::MEMBER_TYPES.contains(&&**name);
+    let is_default = |name: &Arc<str>| FeedRequest::is_default_type(name);
     match (one, other) {
         ([], []) => true,
         ([], named) | (named, []) => named.iter().any(is_default),

@@ -359,6 +359,6 @@ async fn refuse(writer: &mut WriteHalf, caller: &str, why: String) -> io::Result
     framed::write(writer, &HelloAnswer::Refused { why: why.clone() }).await?;
     Err(io::Error::new(
         io::ErrorKind::PermissionDenied,
-        format!("{caller}: {why}"),
+        format!("{}: {why}", caller.escape_debug()),
     ))
 }

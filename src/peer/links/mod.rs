@@ -1,6 +1,7 @@
 //! Links of the internal protocol: routes to other processes, the start of a link, and requests
 //! that are multiplexed over one link.
 
+mod address_choice;
 mod greeting;
 mod names;
 mod persistent_link;

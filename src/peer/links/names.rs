@@ -4,7 +4,7 @@
 //! last addresses of a name whose lookup fails or hangs; the hello shows who answers there. Every
 //! connection still asks for the name first, so a process that has moved is found at once.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,8 @@ use switchboard_deadline::Deadline;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::{self, CONNECT_TIMEOUT, Stream, has_host_name};
 use tokio::time::Instant;
+
+use super::address_choice::{AddressChoice, AddressOrder};
 
 /// Longest wait for the lookup of a name that has last addresses. The lookup goes on, and serves
 /// later connections.
@@ -46,6 +48,7 @@ struct Name {
     /// Start of the latest lookup.
     began: Instant,
     is_failing: bool,
+    choice: AddressChoice,
 }
 
 /// Lookup of a name, and the addresses to use if it fails.
@@ -79,7 +82,11 @@ impl Names {
         }
 
         let why = match found {
-            Ok(Ok(addresses)) => return deadline.limit(connect_any(&addresses)).await?,
+            Ok(Ok(addresses)) => {
+                return deadline
+                    .limit(self.connect_any(address, &addresses))
+                    .await?;
+            }
             Ok(Err(error)) => error.to_string(),
             Err(_) => String::from("the lookup of its name gets no answer"),
         };
@@ -88,7 +95,7 @@ impl Names {
         };
 
         let connected = deadline
-            .limit(connect_any(&last))
+            .limit(self.connect_any(address, &last))
             .await
             .unwrap_or_else(|late| Err(late.into()));
         // The process may have moved, so a refusal there must not pass for its end.
@@ -98,6 +105,48 @@ impl Names {
                 last.join(", ")
             ))
         })
+    }
+
+    /// Connects to the first of a name's addresses that accepts.
+    async fn connect_any(&self, name: &str, addresses: &[String]) -> io::Result<Stream> {
+        let order = self.with(name, |known| known.choice.order(addresses));
+        let AddressOrder { usual, last_resort } = order.unwrap_or_else(|| AddressOrder {
+            usual: addresses.to_vec(),
+            last_resort: Vec::new(),
+        });
+
+        let (stream, reached) = net::connect_to_first(&usual, &last_resort).await?;
+        self.with(name, |known| known.choice.note_connection(reached));
+        Ok(stream)
+    }
+
+    /// See [`Routes::doubt`](super::Routes::doubt).
+    pub(super) fn doubt(&self, name: &str, began: Instant) -> bool {
+        let doubt = |known: &mut Name| {
+            let addresses = known.last.as_deref().unwrap_or_default();
+            known.choice.doubt(addresses, began)
+        };
+        self.with(name, doubt).unwrap_or(false)
+    }
+
+    /// See [`Routes::with_addresses`](super::Routes::with_addresses).
+    pub(super) fn with_addresses(&self, message: String) -> String {
+        let words = message.split([' ', '(', ')', ',', ';', '"']);
+        let words = BTreeSet::from_iter(words.map(|word| word.trim_end_matches([':', '.'])));
+
+        let leads = words.into_iter().filter_map(|word| {
+            let addresses = self.with(word, |known| known.last.clone())??;
+            Some(format!("{word} leads to {}", addresses.join(" and ")))
+        });
+        let leads = Vec::from_iter(leads);
+        if leads.is_empty() {
+            return message;
+        }
+        format!("{message} (here {})", leads.join(", "))
+    }
+
+    fn with<T>(&self, name: &str, change: impl FnOnce(&mut Name) -> T) -> Option<T> {
+        self.0.lock().get_mut(name).map(change)
     }
 
     /// Looks up the names among `addresses` that are new or due, without waiting for the results.
@@ -132,6 +181,7 @@ impl Names {
             running: None,
             began: Instant::now(),
             is_failing: false,
+            choice: AddressChoice::default(),
         };
         let name = names.entry(address.to_owned()).or_insert_with(unknown);
         name.settle(address);
@@ -178,18 +228,6 @@ impl Name {
     }
 }
 
-/// Connects to the first of the addresses that accepts.
-async fn connect_any(addresses: &[String]) -> io::Result<Stream> {
-    let mut failure = io::Error::other("its name has no address");
-    for address in addresses {
-        match net::connect(address).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure)
-}
-
 #[cfg(test)]
 mod tests {
     use switchboard_runtime::net::Listener;
@@ -206,6 +244,7 @@ mod tests {
             running,
             began: Instant::now(),
             is_failing: false,
+            choice: AddressChoice::default(),
         };
         Names(Lock::new(HashMap::from([(NAME.to_owned(), name)])))
     }

@@ -176,8 +176,9 @@ impl Routes {
         hello: &Hello,
         deadline: Deadline,
     ) -> io::Result<OutgoingLink> {
-        let dialed =
-            async { greet(self.encrypted(address, Way::Best, deadline).await?, hello).await };
+        let attempt =
+            || async { greet(self.encrypted(address, Way::Best, deadline).await?, hello).await };
+        let dialed = self.at_any_address(address, deadline, attempt);
         deadline
             .limit(limited(&self.dials, address, dialed.boxed()))
             .await?
@@ -205,9 +206,36 @@ impl Routes {
     /// # Errors
     /// The network error of the direct route.
     pub async fn connect(&self, address: &str, deadline: Deadline) -> io::Result<RoutedLink> {
-        deadline
-            .limit(self.encrypted(address, Way::Best, deadline))
-            .await?
+        let attempt = || self.encrypted(address, Way::Best, deadline);
+        self.at_any_address(address, deadline, attempt).await
+    }
+
+    /// Records that the wrong process has answered an attempt that began at this time. Later links
+    /// prefer the other addresses of the name. Returns whether one of them is worth an attempt now.
+    pub fn doubt(&self, address: &str, began: Instant) -> bool {
+        self.names.doubt(address, began)
+    }
+
+    /// Adds to a message the addresses to which its host names lead here.
+    pub fn with_addresses(&self, message: String) -> String {
+        self.names.with_addresses(message)
+    }
+
+    /// Repeats an attempt that fails after its connect, while the name has further addresses.
+    async fn at_any_address<T, F: Future<Output = io::Result<T>>>(
+        &self,
+        address: &str,
+        deadline: Deadline,
+        attempt: impl Fn() -> F,
+    ) -> io::Result<T> {
+        loop {
+            let began = Instant::now();
+            let result = deadline.limit(attempt()).await;
+            let result = result.unwrap_or_else(|late| Err(late.into()));
+            if result.is_ok() || !self.doubt(address, began) || deadline.left().is_zero() {
+                return result;
+            }
+        }
     }
 
     /// Opens a link for HTTP requests to the directory node with this id and peer address. They
@@ -221,19 +249,21 @@ impl Routes {
         address: &str,
         deadline: Deadline,
     ) -> io::Result<Stream> {
-        let RoutedLink {
-            mut stream, peer, ..
-        } = self.connect(address, deadline).await?;
-        let Some(peer) = peer.filter(|peer| peer.role == PeerRole::Node) else {
-            return Err(io::Error::new(
-                io::ErrorKind::Unsupported,
-                "no directory node proves itself there",
-            ));
+        let attempt = || async {
+            let link = self.encrypted(address, Way::Best, deadline).await?;
+            let Some(peer) = link.peer.filter(|peer| peer.role == PeerRole::Node) else {
+                return Err(io::Error::new(
+                    io::ErrorKind::Unsupported,
+                    "no directory node proves itself there",
+                ));
+            };
+            if peer != PeerName::node(node) {
+                return Err(io::Error::other(format!("{peer} answers at {address}")));
+            }
+            Ok(link.stream)
         };
-        if peer != PeerName::node(node) {
-            return Err(io::Error::other(format!("{peer} answers at {address}")));
-        }
 
+        let mut stream = self.at_any_address(address, deadline, attempt).await?;
         stream.write_all(&HTTP_PREAMBLE).await?;
         stream.flush().await?;
         Ok(stream)

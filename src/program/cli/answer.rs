@@ -106,7 +106,8 @@ impl CommandError {
         } else {
             String::new()
         };
-        Self::new(exit, format!("{what}: {at}{}{advice}", error.message))
+        let message = print::visible(&error.message);
+        Self::new(exit, format!("{what}: {at}{message}{advice}"))
     }
 
     /// Adds the next step to the error about a user who is offline.

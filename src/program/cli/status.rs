@@ -162,7 +162,8 @@ async fn first_report(
 
         match fetch_report(client, api, read.status.is_success()).await {
             Err(failed) if failed.exit == Exit::NoQuorum => {
-                failures.push(format!("{api}: {}", failed.message))
+                let why = why_unready(client, api).await.unwrap_or(failed.message);
+                failures.push(format!("{api}: {why}"));
             }
             found => return found,
         }
@@ -203,6 +204,12 @@ async fn fetch_report(
         body: answer.body.to_vec(),
         is_confirmed,
     })
+}
+
+/// Reason for which a process is not ready. Its other routes may only say that it lacks the keys.
+async fn why_unready(client: &ApiClient, api: &str) -> Option<String> {
+    let answer = client.get_at(api, "/readyz", ANSWER_TIMEOUT).await.ok()?;
+    unavailable(&Answer::new(api, answer))
 }
 
 /// Message of a process that can't reach the directory.

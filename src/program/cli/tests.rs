@@ -499,6 +499,17 @@ async fn every_reason_for_no_answer_reads_differently_and_names_the_address() {
 }
 
 #[tokio::test]
+async fn a_name_in_an_error_begins_no_line_of_its_own() {
+    let body = r#"{"error":{"code":"conflict","message":"a\nswitchboard: b","temporary":false}}"#;
+    let server = Server::answering(&[(409, body)]).await;
+    let api = ApiClient::new(&ApiOptions::of(&server.url)).unwrap();
+    let answer = api.get("/v1/keys").await.unwrap();
+
+    let refused = CommandError::of_answer("keys list", &answer).message;
+    assert_eq!(refused, r"keys list: a\nswitchboard: b");
+}
+
+#[tokio::test]
 async fn a_missing_key_or_role_is_explained_with_the_option_that_helps() {
     for (status, body, words) in [
         (401, NO_KEY, "needs a key"),

@@ -70,6 +70,8 @@ pub(super) struct Host {
     listener: Address,
     /// API listener of the gateway.
     api: Address,
+    /// Whether that listener has the name of the entry, which leads to loopback on this host only.
+    is_api_private: bool,
 }
 
 impl Host {
@@ -87,7 +89,7 @@ impl Host {
         let listener = given.listen_peer.as_deref().map(listener).transpose()?;
         let api = public_listener("listen-api", &given.listen_api)?;
         let clients = public_listener("listen-clients", &given.listen_clients)?;
-        let own_ips = ips_of_listeners(listener.iter().chain([&api, &clients])).await;
+        let mut own_ips = ips_of_listeners(listener.iter().chain([&api, &clients])).await;
 
         let usual = format!("{}:{NODE_PEER}", Ipv4Addr::UNSPECIFIED);
         let listen_peer = listener.as_ref().map_or(usual, Address::text);
@@ -99,10 +101,17 @@ impl Host {
         let entry = own.as_deref().and_then(Address::parse);
         let entry = entry.ok_or_else(|| node_list::no_entry(&nodes, host_name))?;
 
+        let is_name_private =
+            own_ips.iter().any(IpAddr::is_loopback) && is_private_name(&entry, &nodes).await;
+        if is_name_private {
+            own_ips.retain(|ip| !ip.is_loopback());
+        }
+
         let listener = match listener {
             Some(given) => given,
             None => listener_for(&entry, &own_ips).await,
         };
+        let is_api_private = is_name_private && api.host.eq_ignore_ascii_case(&entry.host);
         check_free("listen-api", &api, &listener)?;
         check_free("listen-clients", &clients, &listener)?;
         Ok(Self {
@@ -110,15 +119,22 @@ impl Host {
             entry,
             listener,
             api,
+            is_api_private,
         })
     }
 
     /// Flags that give the node its addresses.
     pub(super) fn node_flags(&self) -> Vec<String> {
-        let listen_api = self.api.with_port(self.listener.port - API_BELOW);
+        let api_host = if self.is_api_private {
+            &self.listener
+        } else {
+            &self.api
+        };
+        let listen_api = api_host.with_port(self.listener.port - API_BELOW);
+
         // Every host would announce the same loopback address.
         let is_private = self.api.is_loopback() && !self.entry.is_loopback();
-        let advertise_api = if self.api.is_wildcard() || is_private {
+        let advertise_api = if api_host.is_wildcard() || is_private {
             self.entry.with_port(self.entry.port - API_BELOW)
         } else {
             listen_api.clone()
@@ -160,6 +176,13 @@ impl Host {
                 "--listen-api {} takes only IPv4, but this host is {} in --nodes; listen on [::]",
                 self.api.text(),
                 self.entry.host
+            ));
+        }
+        if self.is_api_private {
+            doubts.push(format!(
+                "--listen-api {} leads to a loopback address on this host, so no other host reaches it; give \
+                 an IP address, or correct /etc/hosts",
+                self.api.text()
             ));
         }
         doubts
@@ -246,12 +269,6 @@ async fn ips_of_listeners(listeners: impl Iterator<Item = &Address>) -> Vec<IpAd
     ips
 }
 
-/// Whether this machine has the address.
-async fn is_local(ip: IpAddr) -> bool {
-    let any_port = SocketAddr::new(ip, 0);
-    Listener::bind(&any_port.to_string()).await.is_ok()
-}
-
 /// Only entry with an address of this machine. If several processes share the machine, their
 /// listeners tell them apart.
 async fn local_entry(
@@ -262,8 +279,7 @@ async fn local_entry(
     let mut local = Vec::new();
     let looked_up = join_all(nodes.iter().map(|node| lookup(node))).await;
     for (node, ips) in nodes.iter().zip(looked_up) {
-        let has_address = join_all(ips.iter().copied().map(is_local)).await;
-        if has_address.contains(&true) {
+        if ips.iter().copied().any(net::is_of_this_machine) {
             local.push((node, ips));
         }
     }
@@ -282,23 +298,34 @@ async fn local_entry(
     }
 }
 
-/// Peer listener for an entry. On its own host, a name often leads to a loopback address, so a name
-/// listens on all addresses, unless another listener of the process has the same one.
+/// Whether the name of an entry leads to a loopback address, while no other entry does. Debian
+/// writes such a line for the host's own name into `/etc/hosts`.
+async fn is_private_name(entry: &Address, nodes: &[String]) -> bool {
+    let own = entry.text();
+    let is_loopback = async |node: &String| lookup(node).await.iter().any(IpAddr::is_loopback);
+    if !has_host_name(&own) || entry.is_loopback() || !is_loopback(&own).await {
+        return false;
+    }
+
+    let others = nodes.iter().filter(|node| **node != own);
+    !join_all(others.map(is_loopback)).await.contains(&true)
+}
+
+/// Peer listener for an entry. The others may find a name at any address of either family, so it
+/// listens on all of them, unless another listener of the process has an address of that name.
 async fn listener_for(entry: &Address, own_ips: &[IpAddr]) -> Address {
     let ips = lookup(&entry.text()).await;
     let is_exact = !has_host_name(&entry.text()) || entry.is_loopback();
-    let exact = match ips.first() {
+    let ip = match ips.first() {
+        Some(ip) if is_exact && net::is_of_this_machine(*ip) => *ip,
         // Behind a NAT, the machine does not have the address by which others know it.
-        Some(ip) if is_exact && is_local(*ip).await => Some(*ip),
-        _ => ips.iter().copied().find(|ip| own_ips.contains(ip)),
+        Some(IpAddr::V4(_)) if is_exact => Ipv4Addr::UNSPECIFIED.into(),
+        _ => match ips.iter().find(|ip| own_ips.contains(ip)) {
+            Some(ip) => *ip,
+            None if Listener::bind("[::]:0").await.is_ok() => Ipv6Addr::UNSPECIFIED.into(),
+            None => Ipv4Addr::UNSPECIFIED.into(),
+        },
     };
-
-    let is_ipv6_only = !ips.is_empty() && ips.iter().all(IpAddr::is_ipv6);
-    let ip = exact.unwrap_or(if is_ipv6_only {
-        Ipv6Addr::UNSPECIFIED.into()
-    } else {
-        Ipv4Addr::UNSPECIFIED.into()
-    });
     Address::parse(&SocketAddr::new(ip, entry.port).to_string()).expect("it is an address")
 }
 

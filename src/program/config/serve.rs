@@ -17,6 +17,7 @@ use switchboard_runtime::secrets::random_text;
 
 use super::blanks::is_blank;
 use super::host::{GivenAddresses, Host};
+use super::ports::{API_BELOW, GATEWAY_ABOVE};
 use super::raw::is_switch;
 use super::{ConfigError, DirectoryArgs, GatewayArgs, addresses, in_any_case, node_list};
 use crate::installation::{
@@ -131,6 +132,25 @@ impl ServeArgs {
     /// Whether `--nodes` makes the process one host of a cluster.
     pub fn has_peers(&self) -> bool {
         !self.nodes().is_empty()
+    }
+
+    /// Message for the failure of a listener whose port follows from the peer port of the node.
+    pub fn explain_derived_port(&self, error: &std::io::Error) -> String {
+        let (setting, change) = match self.text("listen_peer") {
+            Some(_) => ("--listen-peer", "choose another port there and in --nodes"),
+            None => (
+                "--nodes",
+                "give this host another port there, as in HOST:7300",
+            ),
+        };
+        if error.kind() != std::io::ErrorKind::AddrInUse {
+            return format!("{setting}: {error}");
+        }
+
+        format!(
+            "{setting}: {error}; the process also listens {API_BELOW} below its port in {setting} and \
+             {GATEWAY_ABOVE} above it, so {change}, and give all hosts the same list"
+        )
     }
 
     fn nodes(&self) -> Vec<String> {

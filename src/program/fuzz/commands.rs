@@ -587,6 +587,7 @@ impl GeneratedRuleCommand {
                     users,
                     retention,
                     is_preset,
+                    unconfirmed_after_s: (!is_preset && count % 8 == 1).then_some(count.into()),
                 });
                 RuleCommand::Put {
                     rule,

@@ -4,7 +4,7 @@
 use switchboard_api::ApiLimits;
 use switchboard_gateway as gateway;
 use switchboard_node as node;
-use switchboard_runtime::net::{file_shortage, raise_open_files_limit};
+use switchboard_runtime::net::{file_shortage, raise_open_files_limit, reserve_files};
 
 /// Open files for a node beside a gateway, unless it serves more watches than by default. Services
 /// connect to the gateway, and clients never get these files.
@@ -24,12 +24,14 @@ fn sentence(files: usize, shortages: &[String]) -> Option<String> {
 /// Fits the limits of a gateway.
 pub fn fit_gateway(settings: &mut gateway::Settings) -> Option<String> {
     let files = raise_open_files_limit();
+    reserve_files(files, false);
     sentence(files, &settings.fit(files))
 }
 
 /// Fits the limits of a directory node.
 pub fn fit_node(settings: &mut node::Settings) -> Option<String> {
     let files = raise_open_files_limit();
+    reserve_files(files, true);
     sentence(files, &settings.fit(files))
 }
 
@@ -51,6 +53,8 @@ pub fn shortages_of_dev(mut gateway: gateway::Settings) -> Vec<String> {
 /// other of its limits shows outside.
 pub fn fit_serve(node: &mut node::Settings, gateway: &mut gateway::Settings) -> Option<String> {
     let files = raise_open_files_limit();
+    reserve_files(files, true);
+
     let watches = node.api.watches_max;
     let mut of_node = (files / 8).min(INNER_NODE_FILES_MAX);
     if watches > ApiLimits::default().watches_max {

@@ -2,7 +2,7 @@
 //! of a cluster.
 //!
 //! The gateway starts after the node and ends before it, so that it can open and end its session.
-//! A leader thus hands over only after the clients have left.
+//! A leader thus hands over only after the clients have left. The gateway reads the node's state.
 
 mod inner_node;
 mod introduction;
@@ -84,6 +84,7 @@ pub async fn run(args: ServeArgs) -> Result<(), CommandError> {
         let _stop_node_on_return = node_shutdown.stop.clone().drop_guard();
         let followed = async {
             let node: InnerNode = has_started.await.ok()?;
+            of_gateway.own_node = Some(node.for_gateway.clone());
             if has_peers {
                 node.follow_beside_peers(&mut of_gateway, &mut tasks);
             } else {
@@ -127,11 +128,13 @@ async fn prepare_host(args: &ServeArgs) -> Result<Prepared, CommandError> {
     gateway.compares_token_secrets = true;
 
     let bind = async |address: &str| {
-        let bound = Listener::bind_setting("--nodes", address).await;
-        bound.map_err(failed)
+        let bound = Listener::bind(address).await;
+        bound.map_err(|error| failed(args.explain_derived_port(&error)))
     };
     let peer = bind(&node.listen_peer).await?;
     let api = bind(&node.listen_api).await?;
+    // The gateway binds this one later, and would name its own flag.
+    drop(bind(&gateway.listen_peer).await?);
     Ok((NodeListeners { api, peer }, node, gateway))
 }
 

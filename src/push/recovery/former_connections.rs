@@ -13,7 +13,7 @@ use switchboard_directory::{ConnectionId, Event, Reason, Revision};
 use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::ReadMostly;
 use switchboard_wire::watch::EndedConnection;
-use tokio::sync::Notify;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use ring::{End, Ring};
@@ -44,8 +44,8 @@ pub struct FormerConnection {
 #[derive(Debug)]
 pub struct FormerConnections {
     state: ReadMostly<State>,
-    /// Notified when the gap grows.
-    pub(crate) gap_grown: Notify,
+    /// Signal for each growth of the gap.
+    pub(crate) gap_grown: watch::Sender<()>,
     began: Instant,
     capacity: usize,
 }
@@ -70,7 +70,7 @@ impl Default for FormerConnections {
     fn default() -> Self {
         Self {
             state: ReadMostly::default(),
-            gap_grown: Notify::new(),
+            gap_grown: watch::Sender::default(),
             began: Instant::now(),
             capacity: FORMER_CONNECTIONS_MAX.get(),
         }
@@ -207,7 +207,7 @@ impl FormerConnections {
         if revision > state.gap.revision {
             let expiry_s = expiry(self.now_s());
             state.gap = Gap { revision, expiry_s };
-            self.gap_grown.notify_one();
+            self.gap_grown.send_replace(());
         }
     }
 

@@ -339,6 +339,7 @@ impl GatewaySearch {
     /// Fetches filters and sends reports, for ever.
     pub(crate) async fn run(self: Arc<Self>) {
         let departed = self.view.former_connections();
+        let mut gap_grown = departed.gap_grown.subscribe();
         let mut rounds = FuturesUnordered::new();
 
         loop {
@@ -355,7 +356,7 @@ impl GatewaySearch {
             }
 
             tokio::select! {
-                () = departed.gap_grown.notified() => {}
+                Ok(()) = gap_grown.changed() => {}
                 () = self.has_work.notified() => {}
                 Some(()) = rounds.next() => {}
                 () = sleep(if is_shown { RESUME_WINDOW_MAX } else { ROUND }), if gap.is_some() => {}

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use switchboard_directory::{MessageRules, Stream, StreamKind};
+use switchboard_directory::{MessageRule, MessageRules, Stream, StreamKind};
 use switchboard_wire::delivery::{BroadcastTotals, Message, SmallList};
-use switchboard_wire::stored::{Append, AppendKey, Link, StoreError, account};
+use switchboard_wire::stored::{Append, AppendKey, AppendedMessage, StoreError, account};
 
 use crate::key;
 use crate::request::{
@@ -22,7 +22,7 @@ use crate::view::{LINEARIZE_MAX, View};
 const REQUEST_BYTES_MAX: usize = 64 << 20;
 
 /// Result of a push in the store; `None` if it is not to be stored.
-pub(crate) type Appended = Result<Option<Link>, PushRefused>;
+pub(crate) type Appended = Result<Option<AppendedMessage>, PushRefused>;
 
 impl PushRequest {
     /// Whether the request asks for the store, or a rule stores it.
@@ -99,7 +99,7 @@ impl<V: View, L: Local> Router<V, L> {
         // The plan of a request is its refusal, or whether it has an append.
         let mut plan = |request| match self.stream_of(request) {
             Some(stream) => {
-                appends.push(encoder.append(request, stream, account_of(request, &rules))?);
+                appends.push(encoder.append(request, stream, &rules)?);
                 Ok(true)
             }
             None if request.storage.is_requested != Some(true) => Ok(false),
@@ -120,7 +120,10 @@ impl<V: View, L: Local> Router<V, L> {
         planned.into_iter().map(result).collect()
     }
 
-    async fn append_encoded(&self, appends: Vec<Append>) -> Vec<Result<Link, PushRefused>> {
+    async fn append_encoded(
+        &self,
+        appends: Vec<Append>,
+    ) -> Vec<Result<AppendedMessage, PushRefused>> {
         if appends.is_empty() {
             return Vec::new();
         }
@@ -157,7 +160,7 @@ impl<'o> Encoder<'o> {
         &mut self,
         request: &'o PushRequest,
         stream: Stream,
-        account: u32,
+        rules: &MessageRules,
     ) -> Result<Append, NotStored> {
         if request.rate_per_s > 0 {
             return Err(NotStored::LimitedRate);
@@ -179,18 +182,25 @@ impl<'o> Encoder<'o> {
             });
         }
 
+        // Each pair of a rule and a key has an account of its own.
+        let account_of =
+            |rule: &MessageRule| account(request.storage.sender, key::name_digest(&rule.name));
+        let unconfirmed_after_s = match &request.target {
+            Target::User(user) => rules.report_delay(user),
+            _ => None,
+        };
         Ok(Append {
             stream,
             body: body.clone(),
             key: key.clone(),
-            account,
+            account: rule_of(request, rules).map_or(0, account_of),
+            unconfirmed_after_s,
         })
     }
 }
 
-/// Account of a message: each pair of a rule and a key has its own.
-fn account_of(request: &PushRequest, rules: &MessageRules) -> u32 {
-    let rule = match &request.target {
+fn rule_of<'r>(request: &PushRequest, rules: &'r MessageRules) -> Option<&'r MessageRule> {
+    match &request.target {
         Target::User(user) => rules.rule(StreamKind::Inbox, user),
         Target::Topic(topic) => rules.rule(StreamKind::Topic, topic),
         Target::Connection(_)
@@ -198,11 +208,7 @@ fn account_of(request: &PushRequest, rules: &MessageRules) -> u32 {
         | Target::Topics(_)
         | Target::Session(_)
         | Target::Processes(_) => None,
-    };
-
-    rule.map_or(0, |rule| {
-        account(request.storage.sender, key::name_digest(&rule.name))
-    })
+    }
 }
 
 fn body_of(request: &PushRequest) -> Bytes {
@@ -226,7 +232,7 @@ fn key_of(request: &PushRequest) -> Option<AppendKey> {
     })
 }
 
-fn refusal(appended: Result<Link, StoreError>) -> Result<Link, PushRefused> {
+fn refusal(appended: Result<AppendedMessage, StoreError>) -> Result<AppendedMessage, PushRefused> {
     appended.map_err(|error| match error {
         StoreError::KeyReused => PushRefused::KeyReused { partly: false },
         error => NotStored::Store(error).into(),
@@ -234,10 +240,12 @@ fn refusal(appended: Result<Link, StoreError>) -> Result<Link, PushRefused> {
 }
 
 /// Gives a request the id of its message in the store, and returns its place there.
-pub(crate) fn apply_link(request: &mut PushRequest, link: Link) -> StoredPush {
+pub(crate) fn apply_link(request: &mut PushRequest, appended: AppendedMessage) -> StoredPush {
+    let AppendedMessage { link, at_ms } = appended;
     let message = Arc::make_mut(&mut request.message);
     message.id = link.message_id(&message.id).into();
     message.link = Some(link);
+    message.stored_ms = at_ms;
 
     // A client that has subscribed during the append has not found the message in the store.
     request.cutoff_ms = request.target.cutoff_from_now();

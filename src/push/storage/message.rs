@@ -14,7 +14,7 @@ use crate::view::{FreshnessError, LINEARIZE_MAX, View};
 const FORMAT: u8 = 1;
 
 /// Message with the filters of its push.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredMessage {
     /// Id of the message. In the store it lacks the link.
     pub id: Arc<str>,

@@ -8,7 +8,8 @@ use switchboard_directory::Stream;
 use switchboard_wire::http::{MessageStoreCompacted, StoreState};
 use switchboard_wire::store_backup::{Import, ImportCounts};
 
-use switchboard_wire::stored::{Append, Link, Page, Read, StoreError, Usage};
+use switchboard_wire::inbox::{Confirmation, Confirmed, OverdueInbox, OverduePage};
+use switchboard_wire::stored::{Append, AppendedMessage, Page, Position, Read, StoreError, Usage};
 use switchboard_wire::survey::{Survey, SurveyQuery};
 
 /// Longest time until a store answers or fails.
@@ -24,12 +25,19 @@ pub const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 ///   see a gap there, and retained messages stay readable.
 /// - A read shows every append that was acknowledged before it began, and no message beyond the
 ///   limits that come with the request.
+/// - An inbox has a *confirmed* position, which only grows and never passes the head. It begins at
+///   the head that precedes the first append.
+/// - An append with a delay starts the *timer* of its inbox, in the same atomic step. The timer
+///   runs until the message is confirmed, deleted or marked as reported, whatever drops it before.
 /// - Every call ends within [`STORE_TIMEOUT`]. Callers of a store that is known to be down wait for
 ///   one attempt at most.
 pub trait MessageStore: Debug + Send + Sync + 'static {
     /// Appends messages, with one result for each. Those of one stream keep their order. A repeated
     /// key returns the link of its first message, unless the store has lost the key.
-    fn append(&self, appends: Vec<Append>) -> BoxFuture<'_, Vec<Result<Link, StoreError>>>;
+    fn append(
+        &self,
+        appends: Vec<Append>,
+    ) -> BoxFuture<'_, Vec<Result<AppendedMessage, StoreError>>>;
 
     /// Reads a part of a stream.
     fn read(&self, read: Read) -> BoxFuture<'_, Result<Page, StoreError>>;
@@ -40,8 +48,26 @@ pub trait MessageStore: Debug + Send + Sync + 'static {
         Box::pin(ready(Err(no_backups())))
     }
 
-    /// Deletes the messages of a stream, and returns their number. The head stays.
-    fn delete(&self, stream: Stream) -> BoxFuture<'_, Result<u64, StoreError>>;
+    /// Deletes the messages of a stream, and returns their number. The head stays, and is
+    /// confirmed. With a position, deletes only the body of that message.
+    fn delete(
+        &self,
+        stream: Stream,
+        only: Option<Position>,
+    ) -> BoxFuture<'_, Result<u64, StoreError>>;
+
+    /// Confirms messages, with one result for each inbox: its state afterwards, or `None` if the
+    /// position is not of that inbox.
+    fn confirm(
+        &self,
+        confirmations: Vec<Confirmation>,
+    ) -> BoxFuture<'_, Vec<Result<Option<Confirmed>, StoreError>>>;
+
+    /// Finds about `count_max` inboxes whose timers have run out.
+    fn overdue(&self, count_max: u32) -> BoxFuture<'_, Result<OverduePage, StoreError>>;
+
+    /// Lets the timers of overdue inboxes go on to their later messages.
+    fn mark_reported(&self, inboxes: Vec<OverdueInbox>) -> BoxFuture<'_, Result<(), StoreError>>;
 
     /// Measures a bounded part of the streams. It is no access to them, and changes nothing.
     fn survey(&self, query: SurveyQuery) -> BoxFuture<'_, Result<Survey, StoreError>>;

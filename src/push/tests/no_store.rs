@@ -3,7 +3,8 @@
 use crate::storage::store::MessageStore;
 use futures_util::future::{BoxFuture, ready};
 use switchboard_directory::Stream;
-use switchboard_wire::stored::{Append, Link, Page, Read, StoreError, Usage};
+use switchboard_wire::inbox::{Confirmation, Confirmed, OverdueInbox, OverduePage};
+use switchboard_wire::stored::{Append, AppendedMessage, Page, Position, Read, StoreError, Usage};
 use switchboard_wire::survey::{Survey, SurveyQuery};
 
 #[derive(Debug)]
@@ -14,7 +15,10 @@ fn no_store() -> StoreError {
 }
 
 impl MessageStore for NoStore {
-    fn append(&self, appends: Vec<Append>) -> BoxFuture<'_, Vec<Result<Link, StoreError>>> {
+    fn append(
+        &self,
+        appends: Vec<Append>,
+    ) -> BoxFuture<'_, Vec<Result<AppendedMessage, StoreError>>> {
         Box::pin(ready(vec![Err(no_store()); appends.len()]))
     }
 
@@ -26,7 +30,22 @@ impl MessageStore for NoStore {
         Box::pin(ready(Err(no_store())))
     }
 
-    fn delete(&self, _: Stream) -> BoxFuture<'_, Result<u64, StoreError>> {
+    fn delete(&self, _: Stream, _: Option<Position>) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(ready(Err(no_store())))
+    }
+
+    fn confirm(
+        &self,
+        all: Vec<Confirmation>,
+    ) -> BoxFuture<'_, Vec<Result<Option<Confirmed>, StoreError>>> {
+        Box::pin(ready(vec![Err(no_store()); all.len()]))
+    }
+
+    fn overdue(&self, _: u32) -> BoxFuture<'_, Result<OverduePage, StoreError>> {
+        Box::pin(ready(Err(no_store())))
+    }
+
+    fn mark_reported(&self, _: Vec<OverdueInbox>) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(ready(Err(no_store())))
     }
 

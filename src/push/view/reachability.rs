@@ -44,7 +44,7 @@ const STEADY_PAUSE_MAX: Duration = READ_INTERVAL_MAX;
 /// Changes that senders may not see yet, and the load of pushes in this process.
 #[derive(Debug, Default)]
 pub struct Reachability {
-    unseen: Lock<UnseenChanges>,
+    unseen: Arc<Lock<UnseenChanges>>,
     load: Load,
     has_become_steady: Notify,
 }
@@ -116,6 +116,15 @@ impl Load {
 }
 
 impl Reachability {
+    /// The same changes, for another view with its own load.
+    #[must_use]
+    pub fn for_another_view(&self) -> Self {
+        Self {
+            unseen: Arc::clone(&self.unseen),
+            ..Self::default()
+        }
+    }
+
     /// Records changes. Call this before reads show them.
     pub fn note(&self, events: &[Event]) {
         let mut unseen = self.unseen.lock();

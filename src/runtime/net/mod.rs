@@ -3,6 +3,8 @@
 //!
 //! - `sockets`, or `simulated`: streams
 //! - [`raise_open_files_limit`]: limit of open files, and so of sockets
+//! - [`connect_to_first`]: choice among the addresses of a name
+//! - [`reserve_files`]: open files that sockets never take
 //! - [`FileShare`]: open files that two listeners share
 //! - [`check_reachable`]: form of addresses that are announced to other processes
 //! - [`read_text`]: files that operators write
@@ -17,10 +19,12 @@ mod address;
 mod address_limit;
 pub mod attempts;
 mod cutoff;
+mod file_reserve;
 mod files;
 pub mod framed;
 pub mod http;
 mod log_throttle;
+mod race;
 #[cfg(feature = "simulation")]
 mod simulated;
 pub mod sockets;
@@ -28,15 +32,17 @@ mod stream;
 pub mod tls;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 pub use address::{
     check_reachable, check_reachable_url, has_host_name, is_name_of, split_address, with_port,
 };
 pub use address_limit::{AddressLimit, AddressPermit};
+pub use file_reserve::reserve_files;
 pub use files::{FilePermit, FileReserve, FileShare, file_shortage, raise_open_files_limit};
 pub use log_throttle::LogThrottle;
+pub use race::connect_to_first;
 #[cfg(feature = "simulation")]
 use simulated as streams;
 #[cfg(not(feature = "simulation"))]
@@ -126,11 +132,20 @@ fn is_about_one_connection(error: &io::Error) -> bool {
 
 /// Connects to `address` (`host:port`), within [`CONNECT_TIMEOUT`].
 pub async fn connect(address: &str) -> io::Result<Stream> {
-    let attempt = Deadline::after(CONNECT_TIMEOUT).limit(streams::connect(address));
+    let attempt = async {
+        let addresses = if has_host_name(address) {
+            resolve(address.to_owned()).await?
+        } else {
+            vec![address.to_owned()]
+        };
+        let (stream, _) = connect_to_first(&addresses, &[]).await?;
+        Ok(stream)
+    };
+
+    let attempt = Deadline::after(CONNECT_TIMEOUT).limit(attempt);
     attempt
         .await
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-        .map(Stream::plain)
 }
 
 /// Looks up `address` (`host:port`). Each result is an address for [`connect`].
@@ -144,4 +159,26 @@ pub type LocalStream = tokio::net::UnixStream;
 /// Whether `address` belongs to this machine only.
 pub async fn is_loopback(address: &str) -> io::Result<bool> {
     Ok(lookup_host(address).await?.all(|a| a.ip().is_loopback()))
+}
+
+/// Whether this machine has an address. Binding alone proves nothing, because `ip_nonlocal_bind`
+/// allows it for any address. The route to the address does, and choosing one sends no packet.
+pub fn is_of_this_machine(ip: IpAddr) -> bool {
+    const ANY_PORT: u16 = 9;
+
+    #[cfg(feature = "simulation")]
+    if crate::simulation::world().is_some() {
+        return false;
+    }
+
+    // IPv4 has no route from a foreign source. IPv6 takes an own destination as the source.
+    let from = match ip {
+        IpAddr::V4(_) => ip,
+        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let source = UdpSocket::bind((from, 0)).and_then(|socket| {
+        socket.connect((ip, ANY_PORT))?;
+        socket.local_addr()
+    });
+    source.is_ok_and(|source| source.ip() == ip)
 }

@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use socket2::SockRef;
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
+use super::file_reserve;
 use crate::platform;
 
 /// Maximum unsent bytes that the system buffers for a connection. By default it buffers megabytes
@@ -28,7 +29,10 @@ pub type WriteHalf = tokio::net::tcp::OwnedWriteHalf;
 pub(super) type BoundListener = TcpListener;
 
 pub(super) async fn bind(address: &str) -> io::Result<(BoundListener, SocketAddr)> {
-    let bound = TcpListener::bind(address).await?;
+    let bound = match address.parse() {
+        Ok(SocketAddr::V6(all)) if all.ip().is_unspecified() => bind_both_families(all.into())?,
+        _ => TcpListener::bind(address).await?,
+    };
     // tokio has asked for 128. Another `listen` only changes the length.
     SockRef::from(&bound).listen(BACKLOG)?;
     // Accepted connections inherit this option. Systems without it buffer more.
@@ -38,8 +42,19 @@ pub(super) async fn bind(address: &str) -> io::Result<(BoundListener, SocketAddr
     Ok((bound, address))
 }
 
+/// Listens on `[::]` also for IPv4, whatever the default of the system is.
+fn bind_both_families(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = TcpSocket::new_v6()?;
+    SockRef::from(&socket).set_only_v6(false)?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG.cast_unsigned())
+}
+
 pub(super) async fn accept(bound: &BoundListener) -> io::Result<(Stream, SocketAddr)> {
     let (stream, from) = bound.accept().await?;
+    file_reserve::check_accepted(&stream)?;
+
     // Frames are written whole, so Nagle's algorithm would only add delay.
     let _ = stream.set_nodelay(true);
     Ok((stream, from))
@@ -75,7 +90,7 @@ mod tests {
     #[tokio::test]
     async fn the_system_takes_little_for_a_connection_that_does_not_read() {
         let (bound, address) = bind("127.0.0.1:0").await.unwrap();
-        let client = tokio::net::TcpSocket::new_v4().unwrap();
+        let client = TcpSocket::new_v4().unwrap();
         client.set_recv_buffer_size(4096).unwrap();
         let _client = client.connect(address).await.unwrap();
         let (stream, _) = accept(&bound).await.unwrap();

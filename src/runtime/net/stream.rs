@@ -1,4 +1,4 @@
-//! Connection of this process: a socket, plain or encrypted.
+//! Connection of this process: a socket, plain or encrypted, or a pipe in memory.
 
 use std::fmt;
 use std::io;
@@ -8,12 +8,15 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper_util::client::legacy::connect::{Connected, Connection};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio_rustls::TlsStream;
 
 use super::cutoff::Cutoff;
 use super::streams;
 use super::tls::CompactTls;
+
+/// Bytes that a pipe in memory holds in each direction, as a socket does.
+const PIPE_BYTES: usize = 256 << 10;
 
 /// Connection. An encrypted one must be flushed after writing: a part of the last write may still
 /// be in its buffer.
@@ -26,6 +29,8 @@ enum Transport {
     Encrypted(Box<TlsStream<Stream>>, Arc<Cutoff>),
     /// TLS of a client or service.
     Compact(Box<CompactTls>),
+    /// Pipe between two parts of this process.
+    Memory(DuplexStream),
     /// Place of a socket that is moving to another owner.
     Vacant,
 }
@@ -38,7 +43,7 @@ pub struct WriteHalf(HalfOf<streams::WriteHalf, tokio::io::WriteHalf<Stream>>);
 
 enum HalfOf<P, E> {
     Plain(P),
-    Encrypted(E),
+    Shared(E),
 }
 
 /// Moves a connection that another runtime accepted to the current one.
@@ -60,6 +65,12 @@ impl Stream {
         Self(Transport::Compact(Box::new(tls)))
     }
 
+    /// Both ends of a connection inside this process.
+    pub fn pipe() -> (Self, Self) {
+        let (one, other) = tokio::io::duplex(PIPE_BYTES);
+        (Self(Transport::Memory(one)), Self(Transport::Memory(other)))
+    }
+
     /// Takes the connection out of its place, where every read and write fails from now on.
     pub(super) fn vacate(&mut self) -> Self {
         std::mem::replace(self, Self(Transport::Vacant))
@@ -76,6 +87,7 @@ impl Stream {
                 tls.socket_mut().move_here()?;
                 self.0 = Transport::Compact(tls);
             }
+            pipe @ Transport::Memory(_) => self.0 = pipe,
             Transport::Vacant => return Err(vacant()),
         }
         Ok(())
@@ -87,7 +99,7 @@ impl Stream {
             Transport::Plain(socket) => streams::limit_unacknowledged(socket, time),
             Transport::Encrypted(tls, _) => tls.get_mut().0.limit_unacknowledged(time),
             Transport::Compact(tls) => tls.socket_mut().limit_unacknowledged(time),
-            Transport::Vacant => {}
+            Transport::Memory(_) | Transport::Vacant => {}
         }
     }
 
@@ -101,11 +113,11 @@ impl Stream {
                     WriteHalf(HalfOf::Plain(write)),
                 )
             }
-            encrypted => {
-                let (read, write) = tokio::io::split(Self(encrypted));
+            other => {
+                let (read, write) = tokio::io::split(Self(other));
                 (
-                    ReadHalf(HalfOf::Encrypted(read)),
-                    WriteHalf(HalfOf::Encrypted(write)),
+                    ReadHalf(HalfOf::Shared(read)),
+                    WriteHalf(HalfOf::Shared(write)),
                 )
             }
         }
@@ -141,7 +153,7 @@ impl ReadHalf {
                 .reunite(write)
                 .map(Stream::plain)
                 .map_err(io::Error::other),
-            (HalfOf::Encrypted(read), HalfOf::Encrypted(write)) if read.is_pair_of(&write) => {
+            (HalfOf::Shared(read), HalfOf::Shared(write)) if read.is_pair_of(&write) => {
                 Ok(read.unsplit(write))
             }
             _ => Err(io::Error::other("the halves of two connections")),
@@ -186,6 +198,7 @@ impl AsyncRead for Stream {
                 Pin::new(tls).poll_read(cx, buf)
             }
             Transport::Compact(tls) => Pin::new(tls).poll_read(cx, buf),
+            Transport::Memory(pipe) => Pin::new(pipe).poll_read(cx, buf),
             Transport::Vacant => Poll::Ready(Err(vacant())),
         }
     }
@@ -199,7 +212,7 @@ impl AsyncRead for ReadHalf {
     ) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             HalfOf::Plain(read) => Pin::new(read).poll_read(cx, buf),
-            HalfOf::Encrypted(read) => Pin::new(read).poll_read(cx, buf),
+            HalfOf::Shared(read) => Pin::new(read).poll_read(cx, buf),
         }
     }
 }
@@ -217,6 +230,7 @@ impl AsyncWrite for Stream {
                 Pin::new(tls).poll_write(cx, bytes)
             }
             Transport::Compact(tls) => Pin::new(tls).poll_write(cx, bytes),
+            Transport::Memory(pipe) => Pin::new(pipe).poll_write(cx, bytes),
             Transport::Vacant => Poll::Ready(Err(vacant())),
         }
     }
@@ -233,6 +247,7 @@ impl AsyncWrite for Stream {
                 Pin::new(tls).poll_write_vectored(cx, parts)
             }
             Transport::Compact(tls) => Pin::new(tls).poll_write_vectored(cx, parts),
+            Transport::Memory(pipe) => Pin::new(pipe).poll_write_vectored(cx, parts),
             Transport::Vacant => Poll::Ready(Err(vacant())),
         }
     }
@@ -241,7 +256,7 @@ impl AsyncWrite for Stream {
         match &self.0 {
             Transport::Plain(socket) => socket.is_write_vectored(),
             Transport::Encrypted(tls, _) => tls.is_write_vectored(),
-            Transport::Compact(_) | Transport::Vacant => false,
+            Transport::Compact(_) | Transport::Memory(_) | Transport::Vacant => false,
         }
     }
 
@@ -250,6 +265,7 @@ impl AsyncWrite for Stream {
             Transport::Plain(socket) => Pin::new(socket).poll_flush(cx),
             Transport::Encrypted(tls, _) => Pin::new(tls).poll_flush(cx),
             Transport::Compact(tls) => Pin::new(tls).poll_flush(cx),
+            Transport::Memory(pipe) => Pin::new(pipe).poll_flush(cx),
             Transport::Vacant => Poll::Ready(Err(vacant())),
         }
     }
@@ -259,6 +275,7 @@ impl AsyncWrite for Stream {
             Transport::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
             Transport::Encrypted(tls, _) => Pin::new(tls).poll_shutdown(cx),
             Transport::Compact(tls) => Pin::new(tls).poll_shutdown(cx),
+            Transport::Memory(pipe) => Pin::new(pipe).poll_shutdown(cx),
             Transport::Vacant => Poll::Ready(Err(vacant())),
         }
     }
@@ -272,21 +289,21 @@ impl AsyncWrite for WriteHalf {
     ) -> Poll<io::Result<usize>> {
         match &mut self.get_mut().0 {
             HalfOf::Plain(write) => Pin::new(write).poll_write(cx, bytes),
-            HalfOf::Encrypted(write) => Pin::new(write).poll_write(cx, bytes),
+            HalfOf::Shared(write) => Pin::new(write).poll_write(cx, bytes),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             HalfOf::Plain(write) => Pin::new(write).poll_flush(cx),
-            HalfOf::Encrypted(write) => Pin::new(write).poll_flush(cx),
+            HalfOf::Shared(write) => Pin::new(write).poll_flush(cx),
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             HalfOf::Plain(write) => Pin::new(write).poll_shutdown(cx),
-            HalfOf::Encrypted(write) => Pin::new(write).poll_shutdown(cx),
+            HalfOf::Shared(write) => Pin::new(write).poll_shutdown(cx),
         }
     }
 }

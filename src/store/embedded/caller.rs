@@ -1,13 +1,14 @@
 //! Requests of a process to the embedded store. They follow the leader, and wait for an election.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_directory::StoreChoice;
 use switchboard_push::storage::store::STORE_TIMEOUT;
 use switchboard_runtime::lock::Lock;
-use switchboard_wire::store_link::StoreOperation;
+use switchboard_wire::store_link::{StoreOperation, StoreOutcome};
 use switchboard_wire::stored::StoreError;
 use tokio::time::{Instant, sleep};
 
@@ -41,13 +42,17 @@ pub(super) struct Caller {
     local: Option<Arc<Host>>,
     /// Time since which no attempt has found a node that serves.
     failing_since: Lock<Option<Instant>>,
+    /// Whether a node has said that the store is replicated, which it then stays.
+    is_replicated: AtomicBool,
 }
 
 /// Whether a request that has taken effect can be sent again.
 fn is_repeatable(operation: &StoreOperation) -> bool {
     match operation {
         StoreOperation::Append(appends) => appends.iter().all(|append| append.key.is_some()),
-        StoreOperation::Delete(_) | StoreOperation::Import(_) => false,
+        StoreOperation::Delete(_)
+        | StoreOperation::DeleteMessage(..)
+        | StoreOperation::Import(_) => false,
         _ => true,
     }
 }
@@ -58,6 +63,7 @@ impl Caller {
             nodes,
             local,
             failing_since: Lock::default(),
+            is_replicated: AtomicBool::new(false),
         }
     }
 
@@ -116,7 +122,8 @@ impl Caller {
     }
 
     /// Sends a request once. After a failure, one that can't be repeated waits for a sign that the
-    /// node serves, because the end of a former leader would leave its outcome unknown.
+    /// node serves, because the end of a former leader would leave its outcome unknown. The first
+    /// request also waits for that sign, which tells the form that the store takes.
     async fn checked_attempt(
         &self,
         choice: StoreChoice,
@@ -124,9 +131,20 @@ impl Caller {
         deadline: Deadline,
     ) -> Answer {
         let has_failed = self.failing_since.lock().is_some();
-        if has_failed && !is_repeatable(operation) {
+        let may_need_plain_form =
+            operation.needs_replicas() && !self.is_replicated.load(Ordering::Relaxed);
+        if may_need_plain_form || (has_failed && !is_repeatable(operation)) {
             match self.attempt(choice, &StoreOperation::Check, deadline).await {
-                Ok(_) => {}
+                Ok(StoreOutcome::CheckedSingleCopy) if operation.needs_replicas() => {
+                    let plain = operation.clone().plain();
+                    let plain = plain.ok_or(StoreError::Unavailable(NOT_REPLICATED.to_owned()))?;
+                    return self
+                        .attempt(choice, &plain, deadline)
+                        .await
+                        .map(StoreOutcome::full);
+                }
+                Ok(StoreOutcome::CheckedSingleCopy) => {}
+                Ok(_) => self.is_replicated.store(true, Ordering::Relaxed),
                 Err(StoreError::Unknown(why)) => return Err(StoreError::NotServing(why)),
                 Err(error) => return Err(error),
             }

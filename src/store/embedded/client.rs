@@ -9,10 +9,11 @@ use switchboard_directory::Stream;
 use switchboard_peer::links::Routes;
 use switchboard_push::storage::store::MessageStore;
 use switchboard_wire::http::MessageStoreCompacted;
+use switchboard_wire::inbox::{Confirmation, Confirmed, OverdueInbox, OverduePage};
 use switchboard_wire::peer::{FRAME_BYTES_MAX, Hello};
 use switchboard_wire::store_backup::{Import, ImportCounts};
 use switchboard_wire::store_link::{StoreOperation, StoreOutcome};
-use switchboard_wire::stored::{Append, Link, Page, Read, StoreError, Usage};
+use switchboard_wire::stored::{Append, AppendedMessage, Page, Position, Read, StoreError, Usage};
 use switchboard_wire::survey::{Survey, SurveyQuery};
 
 use super::caller::{CALL_WITHIN, Caller};
@@ -56,7 +57,7 @@ impl EmbeddedClient {
         &self,
         appends: Vec<Append>,
         deadline: Deadline,
-    ) -> Vec<Result<Link, StoreError>> {
+    ) -> Vec<Result<AppendedMessage, StoreError>> {
         let count = appends.len();
         if appends
             .iter()
@@ -102,7 +103,10 @@ fn requests(appends: Vec<Append>) -> Vec<Vec<Append>> {
 }
 
 impl MessageStore for EmbeddedClient {
-    fn append(&self, appends: Vec<Append>) -> BoxFuture<'_, Vec<Result<Link, StoreError>>> {
+    fn append(
+        &self,
+        appends: Vec<Append>,
+    ) -> BoxFuture<'_, Vec<Result<AppendedMessage, StoreError>>> {
         Box::pin(async move {
             let deadline = Deadline::after(CALL_WITHIN);
             let mut results = Vec::with_capacity(appends.len());
@@ -147,10 +151,51 @@ impl MessageStore for EmbeddedClient {
         })
     }
 
-    fn delete(&self, stream: Stream) -> BoxFuture<'_, Result<u64, StoreError>> {
+    fn delete(
+        &self,
+        stream: Stream,
+        only: Option<Position>,
+    ) -> BoxFuture<'_, Result<u64, StoreError>> {
         Box::pin(async move {
-            match self.call(StoreOperation::Delete(stream)).await {
+            let operation = match only {
+                Some(position) => StoreOperation::DeleteMessage(stream, position),
+                None => StoreOperation::Delete(stream),
+            };
+            match self.call(operation).await {
                 Ok(StoreOutcome::Deleted(count)) => Ok(count),
+                other => Err(unexpected(other)),
+            }
+        })
+    }
+
+    fn confirm(
+        &self,
+        confirmations: Vec<Confirmation>,
+    ) -> BoxFuture<'_, Vec<Result<Option<Confirmed>, StoreError>>> {
+        Box::pin(async move {
+            let count = confirmations.len();
+            match self.call(StoreOperation::Confirm(confirmations)).await {
+                Ok(StoreOutcome::Confirmed(states)) if states.len() == count => {
+                    states.into_iter().map(Ok).collect()
+                }
+                other => vec![Err(unexpected(other)); count],
+            }
+        })
+    }
+
+    fn overdue(&self, count_max: u32) -> BoxFuture<'_, Result<OverduePage, StoreError>> {
+        Box::pin(async move {
+            match self.call(StoreOperation::Overdue { count_max }).await {
+                Ok(StoreOutcome::Overdue(page)) => Ok(page),
+                other => Err(unexpected(other)),
+            }
+        })
+    }
+
+    fn mark_reported(&self, inboxes: Vec<OverdueInbox>) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            match self.call(StoreOperation::MarkReported(inboxes)).await {
+                Ok(StoreOutcome::Marked) => Ok(()),
                 other => Err(unexpected(other)),
             }
         })

@@ -133,11 +133,13 @@ impl Connections {
             .ok_or(LinkError::NoAddress)?
             .peer;
 
+        let began = Instant::now();
         let opened =
             PersistentLink::open(&self.routes, &address, &self.hello, CONNECT_WITHIN).await;
         let mut stream = opened.map_err(|source| LinkError::Connect { address, source })?;
         let calls = stream.calls().cloned().ok_or(LinkError::Closed)?;
         if calls.name() != PeerName::node(node).to_string() {
+            self.routes.doubt(calls.address(), began);
             return Err(LinkError::OtherPeer {
                 name: calls.name().to_string(),
                 address: calls.address().to_string(),

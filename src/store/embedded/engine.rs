@@ -122,7 +122,9 @@ pub(super) fn weight(operation: &StoreOperation) -> u32 {
         StoreOperation::Read(read) if read.count_max > 0 => {
             (read.bytes_max as usize + read.count_max as usize * ENTRY_OVERHEAD).min(PAGE_BYTES_MAX)
         }
-        StoreOperation::Survey(_) => PAGE_BYTES_MAX,
+        StoreOperation::Survey(_) | StoreOperation::Overdue { .. } => PAGE_BYTES_MAX,
+        StoreOperation::Confirm(confirmations) => confirmations.len() * ITEM_BYTES,
+        StoreOperation::MarkReported(inboxes) => inboxes.len() * ITEM_BYTES,
         StoreOperation::Import(imports) => super::import::weight(imports),
         _ => 0,
     };
@@ -139,6 +141,9 @@ pub(super) fn append_bytes(append: &Append) -> usize {
     const NUMBERS: usize = 150;
     append.body.len() + append.stream.key.len() + NUMBERS
 }
+
+/// Usual size of the writes of one confirmation or report.
+pub(super) const INBOX_WRITE_BYTES: usize = 250;
 
 fn has_ended() -> io::Error {
     io::Error::other("the message store has ended")

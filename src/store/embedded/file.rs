@@ -17,7 +17,9 @@ use switchboard_runtime::clock;
 
 use super::error::FileError;
 use super::ledger::Ledger;
-use super::records::{FORMAT, FORMAT_KEY, FileState, HEAD, Raw, STATE_KEY, TABLE, encode, get};
+use super::records::{
+    FORMAT, FORMAT_KEY, FORMAT_OLDEST, FileState, HEAD, Raw, STATE_KEY, TABLE, encode, get,
+};
 use super::single_copy;
 use super::transaction::Records;
 use super::writes::Write;
@@ -99,7 +101,7 @@ impl StoreFile {
     pub(super) fn at(path: &Path) -> Result<Self, FileError> {
         let database = open_database(path)?;
         let state = match format_of(&database)? {
-            Some(FORMAT) => get(&read_table(&database)?, STATE_KEY)?,
+            Some(FORMAT_OLDEST..=FORMAT) => get(&read_table(&database)?, STATE_KEY)?,
             Some(other) => return Err(FileError::Format(other)),
             None => None,
         };

@@ -89,6 +89,11 @@ impl Host {
         self.engine.shared.settings.node
     }
 
+    /// Id of the cluster, once this node knows it.
+    pub(crate) fn cluster_id(&self) -> Option<u64> {
+        self.log.membership().cluster_id
+    }
+
     /// Keeps the file up to the log. Returns the failure with which the node has to end. Dropping
     /// the future ends the thread, which then closes the file.
     pub async fn run(&self, queue: TaskQueue) -> FileError {

@@ -143,6 +143,7 @@ impl StreamWriter<'_> {
         }
         head.count += 1;
         head.bytes += entry.body.len() as u64;
+        head.note_added(entry.link.position.offset, &entry.body);
 
         // New messages have to follow every position that the saved store has given out.
         if head.position != saved_head && head.position.offset <= saved_head.offset {

@@ -21,6 +21,12 @@ pub(super) const MESSAGE_BYTES: u64 = 60;
 /// Bytes of a head and of its due key beside the name.
 const HEAD_BYTES: u64 = 110;
 
+/// Bytes of the confirmations in the head of an inbox.
+const INBOX_BYTES: u64 = 20;
+
+/// Bytes of a timer beside the name.
+const TIMER_BYTES: u64 = 44;
+
 /// Bytes of an idempotency key and of its due key beside the id and the name of the stream.
 const KEY_BYTES: u64 = 96;
 
@@ -63,7 +69,12 @@ pub(super) fn key_charge(stream: &str, id: &str) -> u64 {
 
 /// Room of a stream with all its records, exact up to a few bytes for each.
 pub(super) fn charge(name: &[u8], head: &Head) -> u64 {
-    head_charge(name) + head.bytes + head.count * MESSAGE_BYTES + head.extra.key_bytes
+    let of_inbox = match head.marks.inbox {
+        Some(inbox) if inbox.due_ms.is_some() => INBOX_BYTES + TIMER_BYTES + name.len() as u64,
+        Some(_) => INBOX_BYTES,
+        None => 0,
+    };
+    head_charge(name) + head.bytes + head.count * MESSAGE_BYTES + head.extra.key_bytes + of_inbox
 }
 
 /// Start of the keys of an app's streams.

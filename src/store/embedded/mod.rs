@@ -13,6 +13,7 @@
 //! - `file`: the database and its state; `room`: limits of its growth
 //! - `usage`: the use of the room, and whether the store counts as full
 //! - `streams`: appends, reads, deletes and sweeps; `records`: their stored form
+//! - `inboxes`: confirmations, and the timers of unconfirmed messages
 //! - `transaction`: changes of records; `writes`: their form in the log
 //! - `ledger`: room of each app and account; `survey`: the same for operators
 //! - `eviction`: removals for the shares of others; `review`: removals after a change of the rules
@@ -32,6 +33,7 @@ mod eviction;
 mod file;
 mod host;
 mod import;
+mod inboxes;
 mod ledger;
 mod log;
 mod placement;

@@ -7,9 +7,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use switchboard_directory::Revision;
 use switchboard_wire::stored::{Entry, Link, Position};
+use switchboard_wire::tagged::is_default;
 
 /// Version of the records. A file of a later version is left alone.
-pub(super) const FORMAT: u32 = 2;
+pub(super) const FORMAT: u32 = 3;
+
+/// Oldest version whose records are valid ones of [`FORMAT`].
+pub(super) const FORMAT_OLDEST: u32 = 2;
 
 /// Type of keys and values. One type keeps the generic code of redb small.
 pub(super) type Raw = &'static [u8];
@@ -28,7 +32,7 @@ pub(super) const HEAD: u8 = b'H';
 /// First byte of the key of a message.
 pub(super) const MESSAGE: u8 = b'M';
 
-/// Length of the part of a [`due_key`] before the key of its record.
+/// Length of the part of a [`due_key`] or a [`timer_key`] before the key of its record.
 pub(super) const DUE_PREFIX: usize = 9;
 
 /// State of the whole file.
@@ -66,8 +70,76 @@ pub(super) struct Head {
     pub(super) expires_ms: u64,
     /// Time in the [`due_key`] of this head.
     pub(super) due_ms: u64,
-    #[serde(deserialize_with = "extra_or_default")]
+    #[serde(deserialize_with = "or_default")]
     pub(super) extra: HeadExtra,
+    #[serde(deserialize_with = "or_default", skip_serializing_if = "is_default")]
+    pub(super) marks: HeadMarks,
+}
+
+impl Head {
+    /// Position before the retained messages.
+    pub(super) fn start(&self) -> Position {
+        self.oldest.map_or(self.position, |oldest| oldest.previous)
+    }
+}
+
+/// Last part of a [`Head`], since format 3. Most topics have none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct HeadMarks {
+    /// Number of single messages that were deleted.
+    pub(super) deletions: u32,
+    /// Set by the first append to an inbox.
+    pub(super) inbox: Option<Inbox>,
+}
+
+/// Confirmations of an inbox.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Inbox {
+    pub(super) confirmed: Position,
+    /// Number of retained messages after that position, without the deleted ones.
+    pub(super) unconfirmed: u64,
+    /// Offset up to which unconfirmed messages have been reported.
+    pub(super) reported: u64,
+    /// Delay of the latest append that had one.
+    pub(super) delay_s: u32,
+    /// Time in the [`timer_key`] of this inbox.
+    pub(super) due_ms: Option<u64>,
+}
+
+impl Inbox {
+    /// Inbox that is confirmed up to its head.
+    pub(super) fn at(head: Position) -> Self {
+        Self {
+            confirmed: head,
+            unconfirmed: 0,
+            reported: 0,
+            delay_s: 0,
+            due_ms: None,
+        }
+    }
+
+    /// Offset up to which no message needs a report.
+    pub(super) fn settled(&self) -> u64 {
+        self.confirmed.offset.max(self.reported)
+    }
+}
+
+/// Facts about a stored [`Entry`] that need no copy of its body.
+pub(super) struct MessageSummary {
+    pub(super) link: Link,
+    pub(super) at_ms: u64,
+    pub(super) is_deleted: bool,
+}
+
+impl MessageSummary {
+    pub(super) fn of(record: &[u8]) -> Result<Self, redb::Error> {
+        let (link, at_ms, body_bytes) = decode::<(Link, u64, usize)>(record)?;
+        Ok(Self {
+            link,
+            at_ms,
+            is_deleted: body_bytes == 0,
+        })
+    }
 }
 
 /// Oldest message of a stream.
@@ -87,7 +159,7 @@ impl OldestMessage {
     }
 }
 
-/// End of a [`Head`]. Release 0.3.0 ignores these bytes, and writes heads without them.
+/// Part of a [`Head`]. Release 0.3.0 ignores these bytes, and writes heads without them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct HeadExtra {
     /// Account of the latest message; 0 if unknown.
@@ -98,8 +170,11 @@ pub(super) struct HeadExtra {
     pub(super) stamp: u64,
 }
 
-fn extra_or_default<'de, D: Deserializer<'de>>(from: D) -> Result<HeadExtra, D::Error> {
-    Ok(HeadExtra::deserialize(from).unwrap_or_default())
+/// Reads a last part of a record, which an earlier format lacks.
+fn or_default<'de, T: Deserialize<'de> + Default, D: Deserializer<'de>>(
+    from: D,
+) -> Result<T, D::Error> {
+    Ok(T::deserialize(from).unwrap_or_default())
 }
 
 /// Idempotency key of a stored message.
@@ -161,6 +236,12 @@ pub(super) fn idempotency_key(stream: u64, id: &str) -> Vec<u8> {
 /// the [`head_key`] of the stream, or empty if release 0.3.0 wrote it.
 pub(super) fn due_key(due_ms: u64, record: &[u8]) -> Vec<u8> {
     [&b"D"[..], &due_ms.to_be_bytes(), record].concat()
+}
+
+/// Key of the timer of the inbox with this [`head_key`]. Its value is the position of the message
+/// that it runs for.
+pub(super) fn timer_key(due_ms: u64, name: &[u8]) -> Vec<u8> {
+    [&b"T"[..], &due_ms.to_be_bytes(), name].concat()
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {

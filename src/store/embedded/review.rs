@@ -295,6 +295,9 @@ impl StreamWriter<'_> {
 
         let is_done = *budget > 0;
         if is_done && limits.is_none() {
+            if let Some(inbox) = &mut head.marks.inbox {
+                self.stop_timer(name, inbox)?;
+            }
             self.remove_head(name, &head)?;
         } else {
             self.save(name, &mut head)?;

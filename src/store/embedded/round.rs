@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::engine::{ENTRY_BYTES, Job, SharedState};
 use super::error::FileError;
 use super::file::{Prepared, StoreFile};
+use super::inboxes;
 use super::log::Log;
 use super::room::Room;
 use super::streams::{self, StreamWriter};
@@ -209,6 +210,9 @@ impl Rounds {
                 StoreOperation::Survey(query) => {
                     Some(StoreOutcome::Surveyed(survey(&table, query)?))
                 }
+                StoreOperation::Overdue { count_max } => Some(StoreOutcome::Overdue(
+                    inboxes::overdue(&table, *count_max, now_ms)?,
+                )),
                 StoreOperation::Read(read) => {
                     streams::read_only(&table, read, file.state.era, now_ms)?
                         .map(|page| StoreOutcome::Read(Ok(page)))
@@ -319,7 +323,20 @@ fn write(
                 .collect::<Result<_, _>>()?,
         ),
         StoreOperation::Read(read) => StoreOutcome::Read(writer.read(read)?),
-        StoreOperation::Delete(stream) => StoreOutcome::Deleted(writer.delete(stream)?),
+        StoreOperation::Delete(stream) => StoreOutcome::Deleted(writer.delete(stream, None)?),
+        StoreOperation::DeleteMessage(stream, position) => {
+            StoreOutcome::Deleted(writer.delete(stream, Some(*position))?)
+        }
+        StoreOperation::Confirm(confirmations) => {
+            let states = confirmations.iter().map(|one| writer.confirm(one));
+            StoreOutcome::Confirmed(states.collect::<Result<_, _>>()?)
+        }
+        StoreOperation::MarkReported(inboxes) => {
+            for inbox in inboxes {
+                writer.mark_reported(inbox)?;
+            }
+            StoreOutcome::Marked
+        }
         StoreOperation::Import(imports) => StoreOutcome::Imported(writer.import(imports)?),
         StoreOperation::Pad { age_ms } => {
             let began = Instant::now().checked_sub(Duration::from_millis(*age_ms));

@@ -9,7 +9,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_wire::frames::STOP_NOTICE;
-use switchboard_wire::store_link::{StoreRequest, StoreResponse};
+use switchboard_wire::store_link::{StoreOutcome, StoreRequest, StoreResponse};
 use switchboard_wire::stored::StoreError;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::sleep;
@@ -56,11 +56,21 @@ pub async fn serve(
                 return Ok(());
             };
 
+            let is_plain = operation.is_plain();
+            let operation = operation.full();
             let permit = Arc::clone(&in_flight)
                 .acquire_many_owned(weight(&operation))
                 .await;
             let answer = answer_before_stop(host, host.submit(operation).await);
-            let response = async move { (StoreResponse::new(id, answer.await), permit) };
+            let response = async move {
+                let answer = answer.await;
+                let answer = if is_plain {
+                    answer.map(StoreOutcome::plain)
+                } else {
+                    answer
+                };
+                (StoreResponse::new(id, answer), permit)
+            };
             // The receiver lives as long as this future.
             let _ = submitted.send(response).await;
         }

@@ -1,7 +1,7 @@
 //! File of format 1, which only one node of its cluster has.
 //!
-//! Its records are those of format 2. No node writes to it: the leader reads it page by page, and
-//! proposes each page as ordinary writes. The file is removed when the log has the last page.
+//! Its records are valid in later formats. No node writes to it: the leader reads it page by page,
+//! and proposes each page as ordinary writes. The file is removed when the log has the last page.
 
 use std::fs;
 use std::io;

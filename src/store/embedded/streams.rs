@@ -1,21 +1,23 @@
 //! Appends, reads, deletes and sweeps within one transaction. The caller gives the time.
 
-use redb::{Error, ReadableTable};
+use bytes::Bytes;
+use redb::{AccessGuard, Error, ReadableTable, StorageError};
 use switchboard_directory::{Retention, Stream};
 use switchboard_runtime::random;
 use switchboard_wire::stored::{
-    Append, AppendKey, Entry, Link, Page, Position, Read, ReadFrom, StoreError,
+    Append, AppendKey, AppendedMessage, Entry, Link, Page, Position, Read, ReadFrom, StoreError,
 };
 use switchboard_wire::survey::app_part;
 
 use super::ledger::{self, Ledger, MESSAGE_BYTES};
 use super::records::{
-    DUE_PREFIX, HEAD, Head, HeadExtra, KeyRecord, OldestMessage, Raw, decode, due_key, encode, get,
-    head_key, idempotency_key, message_key,
+    DUE_PREFIX, HEAD, Head, HeadExtra, HeadMarks, Inbox, KeyRecord, MessageSummary, OldestMessage,
+    Raw, decode, due_key, encode, get, head_key, idempotency_key, message_key,
 };
 use super::room::{Demand, Room};
 use super::transaction::Records;
 use super::writes::Write;
+use crate::generation::is_inbox;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
@@ -140,7 +142,7 @@ pub(super) fn between<'t>(
 }
 
 /// Messages of a stream from an offset on.
-fn messages<'t>(
+pub(super) fn messages<'t>(
     table: &'t impl ReadableTable<Raw, Raw>,
     head: &Head,
     from: u64,
@@ -153,11 +155,10 @@ fn messages<'t>(
 }
 
 fn page(table: &impl ReadableTable<Raw, Raw>, head: &Head, read: &Read) -> Result<Page, Error> {
-    let oldest = head.oldest.map_or(head.position, |oldest| oldest.previous);
     let mut page = Page {
-        oldest,
-        head: head.position,
-        entries: Vec::new(),
+        deletions: head.marks.deletions,
+        confirmed: is_inbox(&read.stream.key).then(|| head.confirmed()),
+        ..Page::empty(head.start(), head.position)
     };
     if read.count_max == 0 || head.count == 0 {
         return Ok(page);
@@ -165,6 +166,14 @@ fn page(table: &impl ReadableTable<Raw, Raw>, head: &Head, read: &Read) -> Resul
 
     let from = match read.from {
         ReadFrom::After(offset) => offset.saturating_add(1),
+        ReadFrom::Confirmed => head.confirmed().position.offset + 1,
+        ReadFrom::Before(offset) => {
+            let first = message_key(head.number, 0);
+            let last = message_key(head.number, offset.saturating_sub(1));
+            page.entries = take_page(between(table, &first, &last)?.rev(), read)?;
+            page.entries.reverse();
+            return Ok(page);
+        }
         ReadFrom::Last(0) => return Ok(page),
         ReadFrom::Last(count) if u64::from(count) >= head.count => 0,
         // Offsets have holes where an era began.
@@ -177,19 +186,29 @@ fn page(table: &impl ReadableTable<Raw, Raw>, head: &Head, read: &Read) -> Resul
         }
     };
 
+    page.entries = take_page(messages(table, head, from)?, read)?;
+    Ok(page)
+}
+
+/// First messages that fit into the page of a read.
+fn take_page<'t>(
+    messages: impl Iterator<Item = Result<(AccessGuard<'t, Raw>, AccessGuard<'t, Raw>), StorageError>>,
+    read: &Read,
+) -> Result<Vec<Entry>, Error> {
+    let mut entries = Vec::new();
     let mut bytes = 0;
-    for found in messages(table, head, from)?.take(read.count_max as usize) {
+    for found in messages.take(read.count_max as usize) {
         let entry: Entry = decode(found?.1.value())?;
         bytes += entry.body.len();
         let fits = bytes <= read.bytes_max as usize
-            && bytes + page.entries.len() * ENTRY_OVERHEAD <= PAGE_BYTES_MAX;
+            && bytes + entries.len() * ENTRY_OVERHEAD <= PAGE_BYTES_MAX;
         // The first message is always taken, or a reader could never get past a large one.
-        if !fits && !page.entries.is_empty() {
+        if !fits && !entries.is_empty() {
             break;
         }
-        page.entries.push(entry);
+        entries.push(entry);
     }
-    Ok(page)
+    Ok(entries)
 }
 
 /// Streams within a write transaction. Outer errors are those of the file.
@@ -200,12 +219,16 @@ pub(super) struct StreamWriter<'a> {
 }
 
 impl StreamWriter<'_> {
-    pub(super) fn append(&mut self, append: &Append) -> Result<Result<Link, StoreError>, Error> {
+    pub(super) fn append(
+        &mut self,
+        append: &Append,
+    ) -> Result<Result<AppendedMessage, StoreError>, Error> {
         let Append {
             stream,
             body,
             key,
             account,
+            ..
         } = append;
         let name = head_key(&stream.key);
         let stored = get::<Head>(&self.records.table, &name)?;
@@ -217,7 +240,7 @@ impl StreamWriter<'_> {
             && first.expires_ms > self.now_ms
         {
             return Ok(if first.digest == key.digest {
-                Ok(first.link)
+                Ok(self.repetition(head, first.link)?)
             } else {
                 Err(StoreError::KeyReused)
             });
@@ -258,27 +281,7 @@ impl StreamWriter<'_> {
             head.extra.account = *account;
         }
 
-        let link = Link {
-            position: position_at(head.position.offset + 1),
-            previous_tag: head.position.tag,
-        };
-        let entry = Entry {
-            link,
-            at_ms: self.now_ms,
-            body: body.clone(),
-        };
-        self.records.put(
-            &message_key(head.number, link.position.offset),
-            &encode(&entry),
-        )?;
-
-        head.oldest.get_or_insert(OldestMessage {
-            previous: head.position,
-            at_ms: self.now_ms,
-        });
-        head.position = link.position;
-        head.count += 1;
-        head.bytes += body.len() as u64;
+        let link = self.add_message(&name, &mut head, append)?;
         if let Some(key) = key {
             self.remember(&name, &mut head, key, link)?;
         }
@@ -289,7 +292,51 @@ impl StreamWriter<'_> {
             let growth = self.records.state.bytes.saturating_sub(bytes_before);
             self.take_room(&payer, growth)?;
         }
-        Ok(Ok(link))
+        let at_ms = Some(self.now_ms);
+        Ok(Ok(AppendedMessage { link, at_ms }))
+    }
+
+    /// Result of a repeated push, whose message may be gone.
+    fn repetition(&self, head: &Head, link: Link) -> Result<AppendedMessage, Error> {
+        let key = message_key(head.number, link.position.offset);
+        let found = self.records.table.get(&*key)?;
+        let first = found.map(|record| MessageSummary::of(record.value()));
+        let at_ms = first.transpose()?.map(|first| first.at_ms);
+        Ok(AppendedMessage { link, at_ms })
+    }
+
+    fn add_message(
+        &mut self,
+        name: &[u8],
+        head: &mut Head,
+        append: &Append,
+    ) -> Result<Link, Error> {
+        let link = Link {
+            position: position_at(head.position.offset + 1),
+            previous_tag: head.position.tag,
+        };
+        let entry = Entry {
+            link,
+            at_ms: self.now_ms,
+            body: append.body.clone(),
+        };
+        let offset = link.position.offset;
+        self.records
+            .put(&message_key(head.number, offset), &encode(&entry))?;
+
+        if is_inbox(&append.stream.key) {
+            head.marks.inbox.get_or_insert(Inbox::at(head.position));
+        }
+        head.oldest.get_or_insert(OldestMessage::of(&entry));
+        head.position = link.position;
+        head.count += 1;
+        head.bytes += entry.body.len() as u64;
+        head.note_added(offset, &entry.body);
+
+        if let Some(delay_s) = append.unconfirmed_after_s {
+            self.await_confirmation(name, head, delay_s)?;
+        }
+        Ok(link)
     }
 
     /// Whether a message pushes enough older ones out of its stream for a full store to take it.
@@ -372,7 +419,7 @@ impl StreamWriter<'_> {
     }
 
     /// Returns the number of messages that a read would have shown.
-    pub(super) fn delete(&mut self, stream: &Stream) -> Result<u64, Error> {
+    pub(super) fn delete(&mut self, stream: &Stream, only: Option<Position>) -> Result<u64, Error> {
         let name = head_key(&stream.key);
         let Some(stored) = get::<Head>(&self.records.table, &name)? else {
             return Ok(0);
@@ -387,9 +434,35 @@ impl StreamWriter<'_> {
 
         // Messages beyond the limits go first, because they do not count as deleted.
         self.trim(&mut head, stream.retention, u64::MAX)?;
-        let deleted = self.trim(&mut head, NOTHING, u64::MAX)?;
+        let deleted = match only {
+            Some(position) => self.delete_body(&mut head, position)?.into(),
+            None => {
+                let deleted = self.trim(&mut head, NOTHING, u64::MAX)?;
+                let end = head.position;
+                self.confirm_up_to(&name, &mut head, end)?;
+                deleted
+            }
+        };
         self.save(&name, &mut head)?;
         Ok(deleted)
+    }
+
+    /// Returns whether there was a message at this position.
+    fn delete_body(&mut self, head: &mut Head, position: Position) -> Result<bool, Error> {
+        let key = message_key(head.number, position.offset);
+        let found = get::<Entry>(&self.records.table, &key)?;
+        let Some(entry) = found.filter(|it| it.link.position == position && !it.is_deleted())
+        else {
+            return Ok(false);
+        };
+
+        head.bytes -= entry.body.len() as u64;
+        head.marks.deletions = head.marks.deletions.wrapping_add(1);
+        head.note_removed(position.offset, &entry.body);
+
+        let body = Bytes::new();
+        self.records.put(&key, &encode(&Entry { body, ..entry }))?;
+        Ok(true)
     }
 
     /// Removes about `budget` records for each cause: expiry, changed rules and apps, and the
@@ -482,6 +555,7 @@ impl StreamWriter<'_> {
                 expires_ms: 0,
                 due_ms: u64::MAX,
                 extra: HeadExtra::default(),
+                marks: HeadMarks::default(),
             }
         });
 
@@ -523,6 +597,7 @@ impl StreamWriter<'_> {
             self.records.remove_here(key)?;
             head.count -= 1;
             head.bytes -= entry.body.len() as u64;
+            head.note_removed(entry.link.position.offset, &entry.body);
 
             first = self.first_message(head)?;
             head.oldest = first.as_ref().map(OldestMessage::of);

@@ -17,7 +17,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
 use super::copy::{Draft, StoreCopy};
-use super::engine::{ENTRY_BYTES, Job, ROUND_BYTES, SharedState, Step, Task, append_bytes, weight};
+use super::engine::{
+    ENTRY_BYTES, INBOX_WRITE_BYTES, Job, ROUND_BYTES, SharedState, Step, Task, append_bytes, weight,
+};
 use super::error::FileError;
 use super::file::{NAME, StoreFile, created_ns};
 use super::log::Log;
@@ -103,6 +105,8 @@ fn take_tasks(mut first: Option<Task>, queue: &mut mpsc::Receiver<Task>) -> (Vec
                 entry_bytes += match &job.operation {
                     StoreOperation::Append(appends) => appends.iter().map(append_bytes).sum(),
                     StoreOperation::Import(_) | StoreOperation::Pad { .. } => ENTRY_BYTES,
+                    StoreOperation::Confirm(all) => all.len() * INBOX_WRITE_BYTES,
+                    StoreOperation::MarkReported(all) => all.len() * INBOX_WRITE_BYTES,
                     _ => 0,
                 };
                 jobs.push(job);

@@ -1,4 +1,4 @@
--- Index of the idempotency keys of a stream. era.lua precedes this file, and stream.lua follows.
+-- Index of the idempotency keys of a stream. era.lua precedes this file, and list.lua follows.
 --
 -- Redis evicts each key by itself, and the record of an idempotency key first. So the head repeats
 -- the latest records, and a list of pages the earlier ones. Redis can't evict the head in silence,

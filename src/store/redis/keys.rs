@@ -1,11 +1,32 @@
 //! Names of the keys in Redis, and their slots in a Cluster.
 
-/// Start of all keys. The number is the format of the records. Format 2 only adds to format 1, so
-/// both share this start, and the keys that it adds end with `.2`.
+use std::sync::LazyLock;
+
+/// Start of all keys. The number is the format of the records. Later formats only add to format 1,
+/// so all share this start, and the keys that they add have `.2` or `.3`.
 const PREFIX: &str = "switchboard:messages:1:";
 
 /// Number of slots of a Cluster.
-const SLOTS: u16 = 16384;
+pub(super) const SLOTS: u16 = 16384;
+
+const TAG_OF_SLOT_0: u32 = 3560;
+
+/// For each slot, the lowest number whose digits are a hash tag of that slot.
+static SLOT_TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
+    let mut tags = vec![None; SLOTS.into()];
+    let mut missing = SLOTS;
+    for number in 0_u32.. {
+        let tag = &mut tags[usize::from(slot_of(&number.to_string()))];
+        if tag.is_none() {
+            *tag = Some(number);
+            missing -= 1;
+        }
+        if missing == 0 {
+            break;
+        }
+    }
+    tags.into_iter().flatten().collect()
+});
 
 /// Part of a stream that a key holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,6 +34,7 @@ pub(super) enum KeyKind {
     Head,
     List,
     Pages,
+    Inbox,
     Idempotency,
 }
 
@@ -43,6 +65,11 @@ impl StreamKeys {
     /// Pages of the index of idempotency keys.
     pub(super) fn pages(&self) -> String {
         self.named("keys.2", "")
+    }
+
+    /// Confirmations of an inbox.
+    pub(super) fn inbox(&self) -> String {
+        self.named("inbox.3", "")
     }
 
     pub(super) fn idempotency(&self, id: &str) -> String {
@@ -94,10 +121,21 @@ pub(super) fn parse(key: &str) -> Option<(String, KeyKind)> {
         "head" => KeyKind::Head,
         "list" => KeyKind::List,
         "keys.2" => KeyKind::Pages,
+        "inbox.3" => KeyKind::Inbox,
         _ if rest.starts_with("key:") => KeyKind::Idempotency,
         _ => return None,
     };
     Some((hash_tag.replace("%7D", "}").replace("%25", "%"), kind))
+}
+
+/// Set with the timers of a cluster's inboxes in one slot. A single server uses only slot 0.
+pub(super) fn timers(cluster: u64, slot: u16) -> String {
+    // Spares a single server the search for all tags.
+    let tag = match slot {
+        0 => TAG_OF_SLOT_0,
+        _ => SLOT_TAGS[usize::from(slot)],
+    };
+    format!("{PREFIX}timers.3:{cluster:016x}:{{{tag}}}")
 }
 
 /// Key with the apps of each cluster that uses the server.
@@ -123,6 +161,16 @@ pub(super) fn era_state() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_slot_has_a_set_of_timers() {
+        assert_eq!(SLOT_TAGS[0], TAG_OF_SLOT_0);
+        assert!((0..SLOTS).eq(SLOT_TAGS.iter().map(|tag| slot_of(&tag.to_string()))));
+        assert_eq!(
+            timers(10, 0),
+            "switchboard:messages:1:timers.3:000000000000000a:{3560}"
+        );
+    }
 
     #[test]
     fn a_name_with_braces_is_one_whole_hash_tag() {

@@ -1,6 +1,7 @@
 //! Engine for Redis and Valkey: a single server, a master behind Sentinels, or a Cluster.
 //!
-//! - `stream.lua`, `index.lua`, `script`, `keys`: records and operations of a stream
+//! - `list.lua`, `index.lua`, `stream.lua`, `script`, `keys`: records and operations of a stream
+//! - `inbox.lua`, `timers`: confirmations, and the search for overdue inboxes
 //! - `era.lua`, `session.lua`, `witness`, `info`: the detection of lost messages
 //! - `client`, `errors`: redirections, retries and outcomes of a call
 //! - `sweeper`, `claims`, `walk`, `ledger`, `shares`: the room of apps, and the leader's removals
@@ -22,6 +23,7 @@ mod shares;
 mod sweeper;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod usage;
 mod walk;
 mod witness;
@@ -35,7 +37,8 @@ use redis::Value;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{MessageRules, Stream};
 use switchboard_push::storage::store::{MessageStore, STORE_TIMEOUT};
-use switchboard_wire::stored::{Append, Link, Page, Read, StoreError, Usage};
+use switchboard_wire::inbox::{Confirmation, Confirmed, OverdueInbox, OverduePage};
+use switchboard_wire::stored::{Append, AppendedMessage, Page, Position, Read, StoreError, Usage};
 use switchboard_wire::survey::{Survey, SurveyQuery};
 
 pub use self::address::RedisAddress;
@@ -51,7 +54,10 @@ pub struct RedisStore {
     address: RedisAddress,
     /// Current rules of the cluster.
     rules: Box<dyn Fn() -> Arc<MessageRules> + Send + Sync>,
+    /// Id of the cluster, once it is known. Each cluster has timers of its own.
+    cluster: Box<dyn Fn() -> Option<u64> + Send + Sync>,
     client: OnceLock<Client>,
+    timers: timers::Timers,
     refusals: usage::Refusals,
 }
 
@@ -67,7 +73,9 @@ impl RedisStore {
         Self {
             address,
             rules: Box::new(Arc::default),
+            cluster: Box::new(|| Some(0)),
             client: OnceLock::new(),
+            timers: timers::Timers::default(),
             refusals: usage::Refusals::default(),
         }
     }
@@ -81,6 +89,19 @@ impl RedisStore {
             rules: Box::new(rules),
             ..self
         }
+    }
+
+    /// The same store with the timers of this cluster.
+    pub(crate) fn with_cluster(self, id: impl Fn() -> Option<u64> + Send + Sync + 'static) -> Self {
+        Self {
+            cluster: Box::new(id),
+            ..self
+        }
+    }
+
+    fn cluster(&self) -> Result<u64, StoreError> {
+        let why = "this process has not reached its cluster yet";
+        (self.cluster)().ok_or_else(|| StoreError::Unavailable(why.to_owned()))
     }
 
     /// Connects without a call, so that this process is a witness of the server from now on. Then
@@ -105,7 +126,9 @@ impl RedisStore {
         deadline: Deadline,
     ) -> Result<Value, StoreError> {
         let client = self.client();
+        let timers_of = operation.needs_timers(stream).then(|| self.cluster());
         let call = Call {
+            timers_of: timers_of.transpose()?,
             needs_safety: !self.address.accepts_loss && matches!(operation, Operation::Append(_)),
             is_shared: self.is_shared(),
             ..Call::new(stream, operation)
@@ -120,12 +143,53 @@ impl RedisStore {
         ))
     }
 
+    /// Runs an operation on an inbox whose limits the caller does not know.
+    async fn run_unlimited(
+        &self,
+        key: &Arc<str>,
+        operation: Operation<'_>,
+        deadline: Deadline,
+    ) -> Result<Value, StoreError> {
+        let stream = Stream {
+            key: Arc::clone(key),
+            retention: walk::UNLIMITED,
+        };
+        self.run(&stream, operation, deadline).await
+    }
+
+    async fn confirm_one(
+        &self,
+        request: &Confirmation,
+        deadline: Deadline,
+    ) -> Result<Option<Confirmed>, StoreError> {
+        let operation = Operation::Confirm(request.position);
+        let answer = self.run(&request.stream, operation, deadline).await?;
+        script::confirmed(&answer).ok_or_else(|| self.unreadable())
+    }
+
+    async fn overdue_inbox(
+        &self,
+        key: Arc<str>,
+        due_ms: u64,
+        deadline: Deadline,
+    ) -> Result<OverdueInbox, StoreError> {
+        let answer = self
+            .run_unlimited(&key, Operation::Overdue, deadline)
+            .await?;
+        let messages = script::overdue(&answer).ok_or_else(|| self.unreadable())?;
+        Ok(OverdueInbox {
+            key,
+            due_ms,
+            messages,
+        })
+    }
+
     /// Appends one or more messages of one stream.
     async fn append_together(
         &self,
         appends: &[Append],
         deadline: Deadline,
-    ) -> Vec<Result<Link, StoreError>> {
+    ) -> Vec<Result<AppendedMessage, StoreError>> {
         let answer = self
             .run(&appends[0].stream, Operation::Append(appends), deadline)
             .await;
@@ -143,7 +207,7 @@ impl RedisStore {
         &self,
         appends: Vec<Append>,
         deadline: Deadline,
-    ) -> Vec<Result<Link, StoreError>> {
+    ) -> Vec<Result<AppendedMessage, StoreError>> {
         // The sort is stable, so the messages of a stream keep their order.
         let mut numbered: Vec<_> = appends.into_iter().enumerate().collect();
         numbered.sort_by(|(_, one), (_, other)| one.stream.key.cmp(&other.stream.key));
@@ -167,7 +231,10 @@ impl RedisStore {
 }
 
 impl MessageStore for RedisStore {
-    fn append(&self, appends: Vec<Append>) -> BoxFuture<'_, Vec<Result<Link, StoreError>>> {
+    fn append(
+        &self,
+        appends: Vec<Append>,
+    ) -> BoxFuture<'_, Vec<Result<AppendedMessage, StoreError>>> {
         let deadline = Deadline::after(CALL_TIMEOUT);
         match appends.len() {
             1 => Box::pin(async move { self.append_together(&appends, deadline).await }),
@@ -194,12 +261,68 @@ impl MessageStore for RedisStore {
         )
     }
 
-    fn delete(&self, stream: Stream) -> BoxFuture<'_, Result<u64, StoreError>> {
+    fn delete(
+        &self,
+        stream: Stream,
+        only: Option<Position>,
+    ) -> BoxFuture<'_, Result<u64, StoreError>> {
         Box::pin(async move {
+            let operation = only.map_or(Operation::Delete, Operation::DeleteMessage);
             let answer = self
-                .run(&stream, Operation::Delete, Deadline::after(CALL_TIMEOUT))
+                .run(&stream, operation, Deadline::after(CALL_TIMEOUT))
                 .await?;
             script::number(&answer).ok_or_else(|| self.unreadable())
+        })
+    }
+
+    fn confirm(
+        &self,
+        confirmations: Vec<Confirmation>,
+    ) -> BoxFuture<'_, Vec<Result<Option<Confirmed>, StoreError>>> {
+        let deadline = Deadline::after(CALL_TIMEOUT);
+        Box::pin(async move {
+            let calls = confirmations
+                .iter()
+                .map(|one| self.confirm_one(one, deadline));
+            join_all(calls.collect::<Vec<_>>()).await
+        })
+    }
+
+    fn overdue(&self, count_max: u32) -> BoxFuture<'_, Result<OverduePage, StoreError>> {
+        let deadline = Deadline::after(CALL_TIMEOUT);
+        Box::pin(async move {
+            let rules = (self.rules)();
+            let ended =
+                self.timers
+                    .ended(self.client(), self.cluster()?, rules, count_max, deadline);
+            let timers::EndedTimers { timers, has_more } = ended.await?;
+
+            // An inbox that fails stays overdue, and delays no other.
+            let calls = timers
+                .into_iter()
+                .map(|(key, due_ms)| self.overdue_inbox(key, due_ms, deadline));
+            let results = join_all(calls.collect::<Vec<_>>()).await;
+            if let Some(Err(error)) = results.first()
+                && results.iter().all(Result::is_err)
+            {
+                return Err(error.clone());
+            }
+            let inboxes = results.into_iter().flatten().collect();
+            Ok(OverduePage { inboxes, has_more })
+        })
+    }
+
+    fn mark_reported(&self, inboxes: Vec<OverdueInbox>) -> BoxFuture<'_, Result<(), StoreError>> {
+        let deadline = Deadline::after(CALL_TIMEOUT);
+        Box::pin(async move {
+            let calls = inboxes.iter().map(|inbox| {
+                let offset = inbox
+                    .messages
+                    .map_or(0, |messages| messages.position.offset);
+                self.run_unlimited(&inbox.key, Operation::MarkReported(offset), deadline)
+            });
+            let results = join_all(calls.collect::<Vec<_>>()).await;
+            results.into_iter().try_for_each(|result| result.map(drop))
         })
     }
 

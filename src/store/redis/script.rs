@@ -8,17 +8,23 @@ use redis::{Cmd, Value};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use switchboard_directory::Stream;
 use switchboard_runtime::random;
-use switchboard_wire::stored::{Append, Entry, Link, Page, Position, Read, ReadFrom, StoreError};
+use switchboard_wire::inbox::{Confirmed, OverdueMessages};
+use switchboard_wire::stored::{
+    Append, AppendedMessage, Entry, Link, Page, Position, Read, ReadFrom, StoreError,
+};
 
 use super::info::Eviction;
-use super::keys::{KeyKind, StreamKeys, era_mark, era_state};
+use super::keys::{KeyKind, StreamKeys, era_mark, era_state, timers};
 use super::shares::{Room, Share};
+use crate::generation::is_inbox;
 
 /// Script for a stream.
 static STREAM: LazyLock<Script> = LazyLock::new(|| {
     Script::new(concat!(
         include_str!("era.lua"),
         include_str!("index.lua"),
+        include_str!("list.lua"),
+        include_str!("inbox.lua"),
         include_str!("stream.lua")
     ))
 });
@@ -70,7 +76,7 @@ pub(super) fn sources() -> [&'static str; 2] {
 const HEADER_BYTES: usize = 36;
 
 /// Capacity of a command without its bodies, in bytes.
-const COMMAND_BYTES: usize = 768;
+const COMMAND_BYTES: usize = 896;
 
 /// Work of one call.
 #[derive(Clone, Copy)]
@@ -79,11 +85,93 @@ pub(super) enum Operation<'a> {
     Append(&'a [Append]),
     Read(&'a Read),
     Delete,
+    DeleteMessage(Position),
+    Confirm(Position),
+    /// Search for the overdue messages of an inbox.
+    Overdue,
+    /// Note that the messages up to this offset have been reported.
+    MarkReported(u64),
     /// Removal of the messages beyond the limits, for a key that a walk has found.
     Sweep {
         found: KeyKind,
         drops_idle: bool,
     },
+}
+
+impl Operation<'_> {
+    /// Name in the script.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Append(_) => "append",
+            Self::Read(_) => "read",
+            Self::Delete => "delete",
+            Self::DeleteMessage(_) => "delete_message",
+            Self::Confirm(_) => "confirm",
+            Self::Overdue => "overdue",
+            Self::MarkReported(_) => "mark_reported",
+            Self::Sweep { .. } => "sweep",
+        }
+    }
+
+    /// Whether the operation can start or stop a timer.
+    pub(super) fn needs_timers(self, stream: &Stream) -> bool {
+        match self {
+            Self::Append(appends) => delay_s(appends) > 0,
+            Self::Delete => is_inbox(&stream.key),
+            Self::Confirm(_) | Self::MarkReported(_) => true,
+            Self::Read(_) | Self::DeleteMessage(_) | Self::Overdue | Self::Sweep { .. } => false,
+        }
+    }
+
+    /// Adds the own arguments.
+    fn add_arguments(self, command: &mut Cmd) {
+        match self {
+            Self::Append(appends) => {
+                command.arg(delay_s(appends));
+                for Append { body, key, .. } in appends {
+                    command.arg(&body[..]).arg(tag());
+                    match key {
+                        Some(key) => command
+                            .arg(format!("{:016x}", key.digest))
+                            .arg(key.memory_s.max(1)),
+                        None => command.arg("").arg(""),
+                    };
+                }
+            }
+            Self::Read(read) => {
+                match read.from {
+                    ReadFrom::After(offset) => command.arg("after").arg(offset),
+                    ReadFrom::Before(offset) => command.arg("before").arg(offset),
+                    ReadFrom::Last(count) => command.arg("last").arg(count),
+                    ReadFrom::Confirmed => command.arg("confirmed").arg(0),
+                };
+                command.arg(read.count_max).arg(read.bytes_max);
+            }
+            Self::DeleteMessage(position) | Self::Confirm(position) => {
+                command.arg(position.offset).arg(position.tag);
+            }
+            Self::MarkReported(offset) => {
+                command.arg(offset);
+            }
+            Self::Sweep { found, drops_idle } => {
+                let kind = if found == KeyKind::Head {
+                    "head"
+                } else {
+                    "list"
+                };
+                command.arg(kind).arg(u8::from(drops_idle));
+            }
+            Self::Delete | Self::Overdue => {}
+        }
+    }
+}
+
+/// Time after which the messages of a call are overdue; 0 for never.
+fn delay_s(appends: &[Append]) -> u32 {
+    let delays = appends
+        .iter()
+        .filter_map(|append| append.unconfirmed_after_s);
+    delays.min().unwrap_or(0)
 }
 
 /// Stream as a sweep has left it.
@@ -104,6 +192,8 @@ pub(super) struct Call<'a> {
     pub(super) is_shared: bool,
     /// Whether a server that can lose messages has to refuse the call.
     pub(super) needs_safety: bool,
+    /// Id of the cluster, if the call can change one of its timers.
+    pub(super) timers_of: Option<u64>,
 }
 
 /// Facts about the server that a command goes to.
@@ -150,11 +240,12 @@ impl<'a> Call<'a> {
             stream,
             is_shared: false,
             needs_safety: false,
+            timers_of: None,
         }
     }
 
     pub(super) fn is_read(&self) -> bool {
-        matches!(self.operation, Operation::Read(_))
+        matches!(self.operation, Operation::Read(_) | Operation::Overdue)
     }
 
     /// Size of the bodies, in bytes.
@@ -166,20 +257,18 @@ impl<'a> Call<'a> {
     }
 
     pub(super) fn command(&self, target: Target<'_>, room: Room) -> Cmd {
-        let (name, appends) = match self.operation {
-            Operation::Append(appends) => ("append", appends),
-            Operation::Read(_) => ("read", &[][..]),
-            Operation::Delete => ("delete", &[][..]),
-            Operation::Sweep { .. } => ("sweep", &[][..]),
+        let appends = match self.operation {
+            Operation::Append(appends) => appends,
+            _ => &[],
         };
-        let mut command = Cmd::with_capacity(22 + 5 * appends.len(), COMMAND_BYTES + self.bytes());
+        let mut command = Cmd::with_capacity(24 + 5 * appends.len(), COMMAND_BYTES + self.bytes());
         command.arg(&STREAM.invocation(target.lacks_script));
 
         // The script's KEYS.
         let keys = appends.iter().filter_map(|append| append.key.as_ref());
         let head = self.keys.head();
         let key_count = keys.clone().count();
-        command.arg(5 + key_count);
+        command.arg(7 + key_count);
         match target.epoch {
             Some(_) => command.arg(&head).arg(&head),
             None => command.arg(era_mark()).arg(era_state()),
@@ -188,17 +277,19 @@ impl<'a> Call<'a> {
         // A slot that is being moved refuses a call with a key that does not exist.
         let is_sweep = matches!(self.operation, Operation::Sweep { .. });
         let spares_pages = target.epoch.is_some() && key_count == 0 && !is_sweep;
-        command.arg(if spares_pages {
-            head
-        } else {
-            self.keys.pages()
-        });
+        let pages = (!spares_pages).then(|| self.keys.pages());
+        let inbox = is_inbox(&self.stream.key).then(|| self.keys.inbox());
+        let slot = target.epoch.map_or(0, |_| self.keys.slot());
+        let timers = self.timers_of.map(|cluster| timers(cluster, slot));
+        for key in [pages, inbox, timers] {
+            command.arg(key.as_ref().unwrap_or(&head));
+        }
         for key in keys {
             command.arg(self.keys.idempotency(&key.id));
         }
 
         // The script's ARGV.
-        target.add_arguments(name, &mut command);
+        target.add_arguments(self.operation.name(), &mut command);
         let limits = self.stream.retention;
         command
             .arg(limits.count)
@@ -211,31 +302,7 @@ impl<'a> Call<'a> {
         };
         command.arg(share).arg(u8::from(room.has_overdraft));
 
-        for Append { body, key, .. } in appends {
-            command.arg(&body[..]).arg(tag());
-            match key {
-                Some(key) => command
-                    .arg(format!("{:016x}", key.digest))
-                    .arg(key.memory_s.max(1)),
-                None => command.arg("").arg(""),
-            };
-        }
-
-        if let Operation::Read(read) = self.operation {
-            match read.from {
-                ReadFrom::After(offset) => command.arg("after").arg(offset),
-                ReadFrom::Last(count) => command.arg("last").arg(count),
-            };
-            command.arg(read.count_max).arg(read.bytes_max);
-        }
-        if let Operation::Sweep { found, drops_idle } = self.operation {
-            let kind = if found == KeyKind::Head {
-                "head"
-            } else {
-                "list"
-            };
-            command.arg(kind).arg(u8::from(drops_idle));
-        }
+        self.operation.add_arguments(&mut command);
         command
     }
 }
@@ -325,22 +392,57 @@ pub(super) fn number(value: &Value) -> Option<u64> {
 }
 
 /// Results in the answer to an append.
-pub(super) fn links(answer: &Value) -> Option<Vec<Result<Link, StoreError>>> {
+pub(super) fn links(answer: &Value) -> Option<Vec<Result<AppendedMessage, StoreError>>> {
     let link = |value: &Value| match value.as_sequence()? {
         [] => Some(Err(StoreError::KeyReused)),
-        [offset, tag, previous] => Some(Ok(Link {
-            position: position(offset, tag)?,
-            previous_tag: number(previous)?.try_into().ok()?,
+        [offset, tag, previous, time @ ..] => Some(Ok(AppendedMessage {
+            link: Link {
+                position: position(offset, tag)?,
+                previous_tag: number(previous)?.try_into().ok()?,
+            },
+            at_ms: time.first().and_then(number),
         })),
         _ => None,
     };
     answer.as_sequence()?.iter().map(link).collect()
 }
 
+/// Position and number in an answer; the inner `None` stands for an empty answer.
+fn counted<T>(answer: &Value, of: fn(Position, u64) -> T) -> Option<Option<T>> {
+    match answer.as_sequence()? {
+        [] => Some(None),
+        [offset, tag, count] => Some(Some(of(position(offset, tag)?, number(count)?))),
+        _ => None,
+    }
+}
+
+/// State in the answer to a confirmation.
+pub(super) fn confirmed(answer: &Value) -> Option<Option<Confirmed>> {
+    counted(answer, |position, unconfirmed| Confirmed {
+        position,
+        unconfirmed,
+    })
+}
+
+/// Messages in the answer to a search for overdue ones.
+pub(super) fn overdue(answer: &Value) -> Option<Option<OverdueMessages>> {
+    counted(answer, |position, count| OverdueMessages {
+        position,
+        count,
+    })
+}
+
 /// Page in the answer to a read.
 pub(super) fn page(answer: Value) -> Option<Page> {
-    let [oldest, oldest_tag, head, head_tag, elements] =
-        <[Value; 5]>::try_from(answer.into_sequence().ok()?).ok()?;
+    let [
+        oldest,
+        oldest_tag,
+        head,
+        head_tag,
+        elements,
+        deletions,
+        inbox,
+    ] = <[Value; 7]>::try_from(answer.into_sequence().ok()?).ok()?;
 
     let mut elements = elements.into_sequence().ok()?.into_iter();
     let mut entries = Vec::new();
@@ -356,6 +458,8 @@ pub(super) fn page(answer: Value) -> Option<Page> {
         oldest: position(&oldest, &oldest_tag)?,
         head: position(&head, &head_tag)?,
         entries,
+        deletions: number(&deletions)?.try_into().ok()?,
+        confirmed: confirmed(&inbox)?,
     })
 }
 

@@ -135,8 +135,11 @@ impl Session {
             reservation.room,
         );
         let sections = match call.operation {
-            // A sweep returns no position, and its removals are right at any server.
-            Operation::Sweep { .. } => &[],
+            // These move no head, and their changes are right at any server.
+            Operation::Sweep { .. }
+            | Operation::Confirm(_)
+            | Operation::Overdue
+            | Operation::MarkReported(_) => &[],
             Operation::Append(_) if reservation.needs_memory => NAME_AND_MEMORY_SECTIONS,
             _ => NAME_SECTIONS,
         };

@@ -1,122 +1,12 @@
--- All operations on one stream. era.lua and index.lua precede this file.
---
--- KEYS, from 3 on: head; list; pages of the index, or the head again; then idempotency keys.
--- ARGV, from 6 on: limits of count, age in s and bytes; the share of the app: 'free', 'used' or
--- 'exceeded'; 1 if a replacement may take more room; then the arguments of the operation.
---
--- The answer has the result of the operation, and the bytes by which the stream has grown.
---
--- Offsets stay in packed records and integer replies, because Lua prints only 14 digits.
-local HEAD = '>dI4xxxxxxxxxc24' -- offset, tag, 9 unused bytes, era
-local HEAD_BYTES = 45 -- the index follows
-local HEADER = '>dI4I4ddI4' -- offset, tag, previous tag, time in ms, bytes before it, size
-local KEY = '>dI4I4dc16' -- offset, tag, previous tag, time in ms, digest
-local DAY_MS = 86400000
-
--- Memory of a key beside its name and value, and of a message beside its body. Both are estimates.
-local KEY_BYTES, MESSAGE_BYTES = 100, 48
-local SHARE = 'SHARE the app has used up its share'
-
-local head_key, list_key = KEYS[3], KEYS[4]
-local count_max, age_ms, bytes_max = tonumber(ARGV[6]), ARGV[7] * 1000, tonumber(ARGV[8])
-local share, has_overdraft, growth = ARGV[9], ARGV[10] == '1', 0
-
-settle_era(now_us)
-
--- A message is two elements of the list, so that a search copies no bodies.
-local function header(index)
-  local offset, tag, previous_tag, at, before, size = struct.unpack(HEADER, call('LINDEX', list_key, 2 * index))
-  return { offset = offset, tag = tag, previous_tag = previous_tag, at = at, before = before, size = size }
-end
-
-local length = call('LLEN', list_key) / 2
-local last = length > 0 and header(-1)
-
--- First index from `low` on whose header passes a test that all later ones pass too, and that
--- header. The steps double, because the result is mostly near `low`.
-local function search(low, passes)
-  local high, step, found = length, 1, nil
-  while low < high do
-    local index = math.min(low + step - 1, math.floor((low + high) / 2))
-    local candidate = header(index)
-    if passes(candidate) then
-      high, found = index, candidate
-    else
-      low, step = index + 1, step * 2
-    end
-  end
-  return low, found
-end
-
--- Index and header of the oldest message within the limits, also after some more have come.
-local function oldest(more_count, more_bytes)
-  return search(math.max(0, length + (more_count or 0) - count_max), function(message)
-    return now_ms - message.at <= age_ms and last.before + last.size + (more_bytes or 0) - message.before <= bytes_max
-  end)
-end
-
--- Memory of the messages before one with this index and header, or without them of all.
-local function size_before(index, message)
-  if index == 0 or length == 0 then
-    return 0
-  end
-  local before = message and message.before or last.before + last.size
-  return before - header(0).before + (message and index or length) * MESSAGE_BYTES
-end
-
-local function trim()
-  local excess, first = oldest()
-  if excess > 0 then
-    growth = growth - size_before(excess, first)
-    call('LTRIM', list_key, 2 * excess, -1)
-    length = length - excess
-  end
-end
-
-local offset, tag, head_era = 0, 0, nil
-local stored_head = call('GET', head_key)
-if stored_head then
-  offset, tag, head_era = struct.unpack(HEAD, stored_head)
-end
-local keys = open_index(string.sub(stored_head or '', HEAD_BYTES + 1), KEYS[5] ~= head_key and KEYS[5] or nil)
--- Another caller may know a later epoch.
-if is_cluster and head_era and head_era ~= era and is_of_this_server(head_era)
-  and tonumber(string.sub(head_era, 17), 16) > tonumber(string.sub(era, 17), 16) then
-  era = head_era
-end
-
--- Makes every reader see a gap here.
-local has_jumped = false
-local function jump()
-  offset, tag, has_jumped = math.max(offset + 1, now_us, last and last.offset + 1 or 0), spare_tag, true
-end
-
-if head_era ~= era or (last and last.offset > offset) then
-  jump()
-end
-
--- The extra day lets reads renew the head once a day only.
-local head_life_ms = math.max(age_ms, 7 * DAY_MS)
-local function write_head()
-  local head = struct.pack(HEAD, offset, tag, era)
-  call('SET', head_key, head .. index_bytes(keys), 'PX', integer(head_life_ms + DAY_MS))
-  growth = growth + (stored_head and 0 or KEY_BYTES + #head_key + HEAD_BYTES)
-end
-
-local function keep_head()
-  if has_jumped or call('PTTL', head_key) < head_life_ms then
-    allow_writes_if_full(head_key)
-    write_head()
-  end
-end
+-- Operations on one stream, and the choice among them. inbox.lua precedes this file.
 
 -- Link and digest of the first message with a key. That message may be trimmed or evicted by now,
 -- and clients may have got it before.
 local function remembered(key)
   local record = call('GET', key)
   if record then
-    local own, own_tag, previous_tag, _, digest = struct.unpack(KEY, record)
-    return { own, own_tag, previous_tag }, digest
+    local own, own_tag, previous_tag, at, digest = struct.unpack(KEY, record)
+    return { own, own_tag, previous_tag, at }, digest
   end
   local link, digest = look_up(keys, key)
   -- The message may be a repetition, which only a gap may precede.
@@ -129,12 +19,12 @@ end
 
 -- Whether the messages of this call take the place of older ones.
 local function is_replacement()
-  local count, bytes = (#ARGV - 10) / 4, 0
-  for at = 11, #ARGV, 4 do
+  local count, bytes = (#ARGV - OWN) / 4, 0
+  for at = OWN + 1, #ARGV, 4 do
     bytes = bytes + #ARGV[at]
   end
   local freed = size_before(oldest(count, bytes))
-  return freed > 0 and (has_overdraft or (#KEYS == 5 and freed >= bytes + count * MESSAGE_BYTES))
+  return freed > 0 and (has_overdraft or (#KEYS == STREAM_KEYS and freed >= bytes + count * MESSAGE_BYTES))
 end
 
 local function push(body, new_tag)
@@ -143,23 +33,34 @@ local function push(body, new_tag)
   local pushed = redis.pcall('RPUSH', list_key, packed, body)
   if type(pushed) == 'table' then
     if string.sub(pushed.err, 1, 4) == 'OOM ' and is_replacement() then
-      -- This removes nothing, and is a first write.
-      call('LTRIM', list_key, 0, -1)
+      allow_writes()
     end
     call('RPUSH', list_key, packed, body)
   end
   growth = growth + #body + MESSAGE_BYTES
-  local link = { offset + 1, new_tag, tag }
-  offset, tag, length, last = offset + 1, new_tag, length + 1, { at = at, before = before, size = #body }
+  local link = { offset + 1, new_tag, tag, at }
+  offset, tag, length = offset + 1, new_tag, length + 1
+  last = { offset = offset, at = at, before = before, size = #body }
   return link
 end
 
--- Arguments for each message: body; tag; digest, or nothing without a key; memory of the key in s.
--- Returns a link for each message, or an empty array if its key had another digest. Returns
--- nothing if the share refuses the messages.
+-- Starts the timer for the first message of a call. No message stays without its timer, as it would
+-- if the user lacked the right to sorted sets.
+local function await_or_undo(delay_s)
+  local has_timer, failure = pcall(await_confirmation, delay_s)
+  if not has_timer then
+    call('LTRIM', list_key, 0, -3)
+    error(failure, 0)
+  end
+end
+
+-- Arguments: time in s after which the messages are overdue, or 0. Then for each message: body; tag;
+-- digest, or nothing without a key; memory of the key in s.
+-- Returns a link for each message, with its time if that is known, or an empty array if its key had
+-- another digest. Returns nothing if the share refuses the messages.
 local function append()
-  local links, key_index, length_before = {}, 5, length
-  for at = 11, #ARGV, 4 do
+  local links, key_index, length_before, delay_s = {}, STREAM_KEYS, length, tonumber(ARGV[OWN])
+  for at = OWN + 1, #ARGV, 4 do
     local digest, key, link, first_digest = ARGV[at + 2], nil, nil, nil
     if digest ~= '' then
       key_index = key_index + 1
@@ -171,6 +72,9 @@ local function append()
         return nil
       end
       link = push(ARGV[at], tonumber(ARGV[at + 1]))
+      if delay_s > 0 and length == length_before + 1 then
+        await_or_undo(delay_s)
+      end
       if key then
         call('SET', key, struct.pack(KEY, offset, tag, link[3], last.at, digest), 'EX', ARGV[at + 3])
         add_entry(keys, key, link, digest, ARGV[at + 3], age_ms)
@@ -188,6 +92,9 @@ local function append()
   trim()
   call('PEXPIRE', list_key, integer(age_ms + 1))
   write_head()
+  if inbox_key then
+    write_inbox()
+  end
   count_append(tag)
   return links
 end
@@ -207,34 +114,48 @@ local function page(from, count, bytes)
   return call('LRANGE', list_key, 2 * from, 2 * to - 1)
 end
 
--- Arguments: 'after' or 'last'; offset or number; maximum count; maximum bytes.
--- Returns offset and tag of the oldest position and of the head, and the page.
+-- The same for the newest messages from index `from` up to before index `to`.
+local function page_before(from, to, count, bytes)
+  if from >= to or count == 0 then
+    return {}
+  end
+  local newest = header(to - 1)
+  from = search(math.max(from, to - count), function(message)
+    return newest.before + newest.size - message.before <= bytes
+  end)
+  return call('LRANGE', list_key, 2 * math.min(from, to - 1), 2 * to - 1)
+end
+
+-- Arguments: 'after', 'before', 'last' or 'confirmed'; offset or number; maximum count; maximum
+-- bytes. Returns offset and tag of the oldest position and of the head, the page, the number of
+-- deleted messages, and the confirmations of an inbox.
 local function read()
   if not stored_head and share == 'exceeded' then
     return nil
   end
   keep_head()
   local from, first = oldest()
-  if not first then
-    return { offset, tag, offset, tag, {} }
-  end
   -- The rule may have got a higher age since the last append.
-  local left_ms = last.at + age_ms - now_ms
-  if call('PTTL', list_key) < left_ms - 1000 then
+  local left_ms = first and last.at + age_ms - now_ms
+  if first and call('PTTL', list_key) < left_ms - 1000 then
     call('PEXPIRE', list_key, integer(left_ms + 1))
   end
-  local start, count = tonumber(ARGV[12]), tonumber(ARGV[13])
-  if count == 0 or (ARGV[11] == 'after' and start >= last.offset) then
-    from = length
-  elseif ARGV[11] == 'last' then
-    from = math.max(from, length - start)
+
+  local kind, start = ARGV[OWN], tonumber(ARGV[OWN + 1])
+  local count, bytes = tonumber(ARGV[OWN + 2]), tonumber(ARGV[OWN + 3])
+  local entries
+  if count == 0 or not first then
+    entries = {}
+  elseif kind == 'last' then
+    entries = page(math.max(from, length - start), count, bytes)
+  elseif kind == 'before' then
+    entries = page_before(from, index_after(start - 1, from), count, bytes)
   else
-    -- Offsets grow by at least 1, so the wanted message is not before this index.
-    from = search(math.max(from, length - (last.offset - start)), function(message)
-      return message.offset > start
-    end)
+    entries = page(index_after(kind == 'confirmed' and inbox.offset or start, from), count, bytes)
   end
-  return { first.offset - 1, first.previous_tag, offset, tag, page(from, count, tonumber(ARGV[14])) }
+
+  local oldest_offset, oldest_tag = position_before(first)
+  return { oldest_offset, oldest_tag, offset, tag, entries, deletions, inbox_key and confirmed() or {} }
 end
 
 -- Returns the number of messages that were within the limits.
@@ -246,7 +167,31 @@ local function delete()
   if stored_head or share ~= 'exceeded' then
     write_head()
   end
+  if stored_inbox then
+    confirm_up_to(offset, tag)
+  end
   return count
+end
+
+-- Arguments: offset and tag. The header stays, with the former size. Returns 1 if there was a message.
+local function delete_message()
+  local wanted = tonumber(ARGV[OWN])
+  local index = index_after(wanted - 1, (oldest()))
+  local message = index < length and header(index)
+  if not message or message.offset ~= wanted or message.tag ~= tonumber(ARGV[OWN + 1])
+    or call('LINDEX', list_key, 2 * index + 1) == '' then
+    return 0
+  end
+
+  allow_writes()
+  call('LSET', list_key, 2 * index + 1, '')
+  deletions = (deletions + 1) % 2 ^ 32
+  write_head()
+  if stored_inbox then
+    inbox.deleted[wanted] = true
+    write_inbox()
+  end
+  return 1
 end
 
 local function shorten_life(key, life_ms)
@@ -259,15 +204,24 @@ end
 -- Arguments: the key that a walk has found, 'head' or 'list'; 1 if an idle stream has to go.
 -- Returns messages, bytes, and 1 if the stream is idle; or nothing if its other key stands for it.
 local function sweep()
-  if ARGV[11] ~= (stored_head and 'head' or 'list') then
+  if ARGV[OWN] ~= (stored_head and 'head' or 'list') then
     return {}
   end
   trim()
   shorten_life(head_key, head_life_ms + DAY_MS)
   local bytes, pages = stored_head and KEY_BYTES + #head_key + #stored_head or 0, call('LLEN', KEYS[5])
+  if stored_inbox then
+    shorten_life(inbox_key, head_life_ms + 2 * DAY_MS)
+    bytes = bytes + KEY_BYTES + #inbox_key + #stored_inbox
+  end
+  -- A restored cluster has another set of timers than the one that started this timer.
+  if timers_key and inbox.due_ms > 0 then
+    allow_writes()
+    set_timer(inbox.due_ms)
+  end
   if length == 0 and pages == 0 and index_bytes(keys) == '' then
-    if ARGV[12] == '1' then
-      call('DEL', head_key)
+    if ARGV[OWN + 1] == '1' then
+      call('DEL', head_key, KEYS[6])
     end
     return { 0, bytes, 1 }
   end
@@ -281,5 +235,9 @@ local function sweep()
   return { length, bytes + pages * PAGE_ENTRIES * ENTRY_BYTES, 0 }
 end
 
-local result = ({ append = append, read = read, delete = delete, sweep = sweep })[ARGV[1]]()
+local operations = {
+  append = append, read = read, delete = delete, delete_message = delete_message, sweep = sweep,
+  confirm = confirm, overdue = overdue, mark_reported = mark_reported,
+}
+local result = operations[ARGV[1]]()
 return result and answer({ result, growth }) or redis.error_reply(SHARE)

@@ -380,7 +380,7 @@ impl<S: RuleSource> Sweeper<S> {
                     drops_idle,
                 };
                 plans.push(plan);
-                calls.push(apply(&self.client, master, plan, deadline));
+                calls.push(apply(&self.client, master, self.cluster, plan, deadline));
             }
         }
 
@@ -466,19 +466,25 @@ impl<S: RuleSource> Sweeper<S> {
 async fn apply(
     client: &Client,
     master: &Master,
+    cluster: u64,
     plan: KeyPlan<'_>,
     deadline: Deadline,
 ) -> Result<Option<StreamStats>, StoreError> {
     let key = plan.key;
     match plan.verdict {
-        Verdict::Limit(limits) => key.sweep(client, limits, plan.drops_idle, deadline).await,
+        Verdict::Limit(limits) => {
+            key.sweep(client, limits, plan.drops_idle, Some(cluster), deadline)
+                .await
+        }
         Verdict::Remove(_) => {
             master
                 .ask::<()>(cmd("UNLINK").arg(&key.key), deadline)
                 .await?;
             Ok(None)
         }
-        Verdict::Disputed | Verdict::Foreign => key.sweep(client, UNLIMITED, false, deadline).await,
+        Verdict::Disputed | Verdict::Foreign => {
+            key.sweep(client, UNLIMITED, false, None, deadline).await
+        }
     }
 }
 

@@ -14,6 +14,7 @@ use super::errors::CommandError;
 use super::keys::{self, KeyKind};
 use super::master::Master;
 use super::script::{self, Call, Operation, StreamStats};
+use crate::generation::is_inbox;
 
 /// Keys that a server looks at for one page. The calls for a page take a few milliseconds.
 const PAGE_KEYS: u32 = 256;
@@ -84,12 +85,14 @@ impl FoundKey {
         }
     }
 
-    /// Applies limits to the stream and measures it, if this key stands for the stream.
+    /// Applies limits to the stream and measures it, if this key stands for the stream. `owner` is
+    /// the cluster that has the timer of the stream.
     pub(super) async fn sweep(
         &self,
         client: &Client,
         retention: Retention,
         drops_idle: bool,
+        owner: Option<u64>,
         deadline: Deadline,
     ) -> Result<Option<StreamStats>, StoreError> {
         if !matches!(self.kind, KeyKind::Head | KeyKind::List) {
@@ -100,13 +103,14 @@ impl FoundKey {
             key: Arc::clone(&self.stream),
             retention,
         };
-        let call = Call::new(
-            &stream,
-            Operation::Sweep {
-                found: self.kind,
-                drops_idle,
-            },
-        );
+        let operation = Operation::Sweep {
+            found: self.kind,
+            drops_idle,
+        };
+        let call = Call {
+            timers_of: owner.filter(|_| is_inbox(&stream.key)),
+            ..Call::new(&stream, operation)
+        };
         Ok(script::measure(&client.run(&call, deadline).await?))
     }
 }
@@ -132,7 +136,7 @@ pub(super) async fn survey(
     let (found, cursor) = page(master, &query.prefix, cursor, deadline).await?;
     let calls: Vec<_> = found
         .iter()
-        .map(|key| key.sweep(client, UNLIMITED, false, deadline))
+        .map(|key| key.sweep(client, UNLIMITED, false, None, deadline))
         .collect();
     let measures = join_all(calls).await;
 

@@ -162,7 +162,10 @@ pub(crate) async fn a_full_store_still_reads_and_deletes(fixture: &mut impl Fixt
         (links[links.len() - 1].position, links[links.len() - 1])
     );
 
-    assert_eq!(store.delete(room.clone()).await, Ok(links.len() as u64));
+    assert_eq!(
+        store.delete(room.clone(), None).await,
+        Ok(links.len() as u64)
+    );
     wait_until("there is room again", async || {
         try_append(store, message(&room, &body)).await.is_ok()
     })
@@ -186,7 +189,7 @@ pub(crate) async fn a_stopped_store_fails_and_stores_nothing(fixture: &mut impl 
     .await;
     assert!(
         store.read(request(&room, Last(1))).await.is_err()
-            && store.delete(room.clone()).await.is_err()
+            && store.delete(room.clone(), None).await.is_err()
     );
     assert!(store.usage().await.is_err());
 

@@ -71,6 +71,7 @@ impl ModelStream {
                 .filter(|(link, _)| link.position.offset <= offset)
                 .count(),
             ReadFrom::Last(count) => self.messages.len().saturating_sub(count as usize),
+            ReadFrom::Confirmed | ReadFrom::Before(_) => unreachable!("these are not generated"),
         };
         let mut wanted = Vec::new();
         let mut bytes = 0;
@@ -145,7 +146,7 @@ pub(crate) async fn random_operations_agree_with_a_model(fixture: &mut impl Fixt
         let model = &mut models[dice.below(3) as usize];
         match dice.below(20) {
             0 => assert_eq!(
-                store.delete(model.stream.clone()).await,
+                store.delete(model.stream.clone(), None).await,
                 Ok(model.messages.drain(..).count() as u64)
             ),
             1..8 => {
@@ -156,7 +157,7 @@ pub(crate) async fn random_operations_agree_with_a_model(fixture: &mut impl Fixt
                     .iter()
                     .map(|at| random_append(&mut dice, &models[*at].stream))
                     .collect();
-                let results = store.append(appends.clone()).await;
+                let results = try_append_all(store, appends.clone()).await;
                 assert_eq!(results.len(), appends.len());
                 for ((at, append), result) in targets.into_iter().zip(appends).zip(&results) {
                     models[at].check_append(append, result);

@@ -2,7 +2,8 @@
 
 use futures_util::future::join_all;
 use switchboard_runtime::clock;
-use switchboard_wire::stored::ReadFrom::{After, Last};
+use switchboard_wire::stored::Position;
+use switchboard_wire::stored::ReadFrom::{After, Before, Last};
 
 use super::*;
 
@@ -144,14 +145,7 @@ pub(crate) async fn messages_expire_and_the_head_stays(fixture: &mut impl Fixtur
     })
     .await;
     assert!(clock::wall_ms() >= began_ms + 1000);
-    assert_eq!(
-        read(store, &room, Last(5)).await,
-        Page {
-            oldest: head,
-            head,
-            entries: Vec::new()
-        }
-    );
+    assert_eq!(read(store, &room, Last(5)).await, Page::empty(head, head));
     assert_eq!(append(store, &room, "c").await[0].previous(), head);
 }
 
@@ -190,7 +184,7 @@ pub(crate) async fn a_key_stores_its_message_once(fixture: &mut impl Fixture) {
         keyed(&room, "b", "k", u64::MAX - 1),
         keyed(&other, "c", "k", 7),
     ];
-    let results = store.append(batch).await;
+    let results = try_append_all(store, batch).await;
     let link = results[0].clone().unwrap();
     assert_eq!(
         (&results[1], &results[2], results[3].is_ok()),
@@ -213,26 +207,19 @@ pub(crate) async fn a_delete_leaves_the_head(fixture: &mut impl Fixture) {
     let store = fixture.store();
     let room = stream("room");
     let other = stream("room2");
-    assert_eq!(store.delete(room.clone()).await, Ok(0));
+    assert_eq!(store.delete(room.clone(), None).await, Ok(0));
 
     let head = append(store, &room, "a b c").await[2].position;
     append(store, &other, "x").await;
     assert_eq!(
         (
-            store.delete(room.clone()).await,
-            store.delete(room.clone()).await
+            store.delete(room.clone(), None).await,
+            store.delete(room.clone(), None).await
         ),
         (Ok(3), Ok(0))
     );
 
-    assert_eq!(
-        read_all(store, &room).await,
-        Page {
-            oldest: head,
-            head,
-            entries: Vec::new()
-        }
-    );
+    assert_eq!(read_all(store, &room).await, Page::empty(head, head));
     assert_eq!(append(store, &room, "d").await[0].previous(), head);
     assert_eq!(bodies(&read_all(store, &other).await), ["x"]);
 }
@@ -291,4 +278,60 @@ pub(crate) async fn large_messages_come_back_whole(fixture: &mut impl Fixture) {
         received.extend(page.entries.into_iter().map(|entry| entry.body));
     }
     assert!(received == sent);
+}
+
+pub(crate) async fn a_deleted_message_keeps_its_link(fixture: &mut impl Fixture) {
+    let store = fixture.store();
+    let room = stream("room");
+    let links = append(store, &room, "a b c").await;
+    let before = read_all(store, &room).await;
+
+    let wanted = links[1].position;
+    let of_another_history = Position {
+        tag: !wanted.tag,
+        ..wanted
+    };
+    for (position, deleted) in [
+        (of_another_history, 0),
+        (wanted, 1),
+        (wanted, 0),
+        (before.oldest, 0),
+    ] {
+        assert_eq!(
+            store.delete(room.clone(), Some(position)).await,
+            Ok(deleted)
+        );
+    }
+
+    let page = read_all(store, &room).await;
+    assert_eq!(
+        (bodies(&page), page.head),
+        (vec!["a", "", "c"], before.head)
+    );
+    assert!(page.entries.iter().map(|entry| entry.link).eq(links));
+    assert_ne!(page.deletions, before.deletions);
+}
+
+pub(crate) async fn pages_go_backwards_within_their_limits(fixture: &mut impl Fixture) {
+    let store = fixture.store();
+    let room = limited("room", Retention { count: 4, ..WIDE });
+    let links = append(store, &room, "a b cc dd e").await;
+    let offset = |nth: usize| links[nth].position.offset;
+
+    for (before, count_max, bytes_max, wanted) in [
+        (offset(4), 9, 99, &["b", "cc", "dd"][..]),
+        (offset(4), 2, 99, &["cc", "dd"]),
+        (offset(4), 9, 4, &["cc", "dd"]),
+        (offset(4), 9, 1, &["dd"]),
+        (offset(4) + 9, 1, 99, &["e"]),
+        (offset(1), 9, 99, &[]),
+        (0, 9, 99, &[]),
+    ] {
+        let read = Read {
+            count_max,
+            bytes_max,
+            ..request(&room, Before(before))
+        };
+        assert_eq!(bodies(&store.read(read).await.unwrap()), wanted);
+    }
 }

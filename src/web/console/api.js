@@ -44,9 +44,6 @@ export const key = {
   set: (text) => (text === '' ? sessionStorage.removeItem(KEY) : sessionStorage.setItem(KEY, text)),
 };
 
-/** Sends `changed` when an app was created, changed or removed. */
-export const appEvents = new EventTarget();
-
 /** Selected app, kept until the tab is closed; empty for the app of the key. */
 export const app = {
   /** Whether the user can select among apps. */
@@ -56,10 +53,16 @@ export const app = {
   set: (id) => (id === '' ? sessionStorage.removeItem(APP) : sessionStorage.setItem(APP, id)),
 };
 
-/** @param {Record<string, string>} [more] */
-function headers(more = {}) {
+/** Paths whose answers don't depend on the selected app, and so not on its state. */
+const OF_CLUSTER = /^v1\/(access|info|cluster|apps|message-store|openapi)|[?&]all_apps=true/;
+
+/**
+ * @param {string} path
+ * @param {Record<string, string>} [more]
+ */
+function headers(path, more = {}) {
   const text = key.get();
-  const id = app.get();
+  const id = OF_CLUSTER.test(path) ? '' : app.get();
   return { ...(text && { Authorization: `Bearer ${text}` }), ...(id && { 'Switchboard-App': id }), ...more };
 }
 
@@ -79,7 +82,8 @@ function headers(more = {}) {
  */
 export async function send(method, path, { signal, accept, body } = {}) {
   const used = key.get();
-  const sent = { method, signal: signal ?? null, headers: headers(accept), body: body ? JSON.stringify(body) : null };
+  const text = body ? JSON.stringify(body) : null;
+  const sent = { method, signal: signal ?? null, headers: headers(path, accept), body: text };
   const response = await fetch(path, { ...sent, credentials: 'same-origin', cache: 'no-store' }).catch((error) => {
     if (signal?.aborted) {
       throw error;

@@ -1,8 +1,11 @@
 /** Start of the console: sign-in, frame and navigation. */
 import * as access from './access.js';
-import { ApiError, app, appEvents, cached, get, key, keyEvents } from './api.js';
-import { resultRegion } from './confirm.js';
+import { ApiError, app, cached, get, key, keyEvents } from './api.js';
+import { resetTestClient } from './client.js';
+import { closeDialog, resultRegion } from './confirm.js';
 import { address, failure, field, fill, h, name, plain } from './dom.js';
+import { REFRESH_MS, repeat } from './live.js';
+import { outageNotice, watchProcess } from './outage.js';
 import { page as reference } from './pages/api.js';
 import { page as apps } from './pages/apps.js';
 import { page as audit } from './pages/audit.js';
@@ -104,6 +107,13 @@ function toggle() {
 /** Ends the work of the page that is shown. */
 let leaving = new AbortController();
 
+/** Ends the work for the key of the user. */
+let signingOut = new AbortController();
+
+/** Ids of the selectable apps that are disabled. @type {Set<string>} */
+let disabledApps = new Set();
+const appNotice = h('p', { class: 'notice warn', hidden: true });
+
 /** @param {MenuEntry} entry */
 function isAllowed({ role, needsAll = false, isShared = false }) {
   const reaches = (!needsAll || access.reachesAll()) && (!isShared || access.reachesCluster());
@@ -138,6 +148,7 @@ function menuGroups(current) {
 function show() {
   leaving.abort();
   leaving = new AbortController();
+  closeDialog();
 
   const [path = '', search = ''] = location.hash.replace(/^#\/?/, '').split('?');
   const [given = '', ...names] = path.split('/').map(decoded);
@@ -148,7 +159,8 @@ function show() {
   fill(navigation, menuGroups(first));
   document.title = `${plain(title)} – Switchboard`;
   main.className = first === '' ? 'overview' : '';
-  main.replaceChildren(heading(title), ...content.map((child) => h('div', { class: 'part' }, child)));
+  const parts = content.map((child) => h('div', { class: 'part' }, child));
+  main.replaceChildren(outageNotice, appNotice, heading(title), ...parts);
   menu.setAttribute('aria-expanded', 'false');
   window.scrollTo(0, 0);
 }
@@ -207,30 +219,46 @@ async function selectableApps() {
   }
 
   try {
-    const { body } = /** @type {{ body: { apps: { id: string }[] } }} */ (await cached('v1/apps'));
+    const { body } = /** @type {{ body: { apps: { id: string, enabled: boolean }[] } }} */ (await cached('v1/apps'));
+    disabledApps = new Set(body.apps.filter(({ enabled }) => !enabled).map(({ id }) => id));
     const ids = body.apps.map(({ id }) => id);
     app.set(ids.includes(app.get()) ? app.get() : '');
     return ids;
   } catch {
-    return [app.get()].filter(Boolean);
+    // The choice stays as it is.
+    return [...new Set([...appSelect.options].map(({ value }) => value)).add(app.get())].filter(Boolean);
   }
+}
+
+const appSelect = h('select', { id: 'app', onchange: chooseApp });
+appChoice.append(h('label', { for: 'app' }, 'App'), appSelect);
+
+function chooseApp() {
+  app.set(appSelect.value);
+  resetTestClient();
+  explainApp();
+  show();
 }
 
 /** Offers the apps that exist now. */
 async function offerApps() {
   const ids = await selectableApps();
-  const options = ['', ...ids].map((id) => h('option', { value: id }, id || 'default'));
-  const select = h('select', { id: 'app', onchange: choose }, options);
-  select.value = app.get();
-
-  function choose() {
-    app.set(select.value);
-    show();
+  fill(
+    appSelect,
+    ['', ...ids].map((id) => h('option', { value: id }, id || 'default')),
+  );
+  if (appSelect.value !== app.get()) {
+    appSelect.value = app.get();
   }
 
   app.isChoice = ids.length > 0;
   appChoice.hidden = !app.isChoice;
-  appChoice.replaceChildren(h('label', { for: 'app' }, 'App'), select);
+  explainApp();
+}
+
+function explainApp() {
+  appNotice.hidden = !disabledApps.has(app.get());
+  fill(appNotice, 'The app ', name(app.get()), ' is disabled. It has no clients, and its services are refused.');
 }
 
 /** Frame of all pages. */
@@ -292,6 +320,8 @@ function whoami() {
  */
 function signIn(why) {
   leaving.abort();
+  signingOut.abort();
+  resetTestClient();
   key.set('');
 
   const input = h('input', { id: 'key', type: 'password', required: true, autocomplete: 'off', spellcheck: 'false' });
@@ -338,6 +368,11 @@ async function start() {
   await offerApps();
   frame();
   show();
+
+  signingOut.abort();
+  signingOut = new AbortController();
+  watchProcess(signingOut.signal);
+  void repeat(REFRESH_MS, signingOut.signal, offerApps);
   if (access.can('read')) {
     await showCluster().catch(() => null);
   }
@@ -353,7 +388,6 @@ async function showCluster() {
 }
 
 keyEvents.addEventListener('refused', (event) => signIn(/** @type {CustomEvent<string>} */ (event).detail));
-appEvents.addEventListener('changed', () => void offerApps());
 window.addEventListener('hashchange', () => {
   // The form for the key has no pages behind it.
   if (main.isConnected) {

@@ -208,6 +208,7 @@ export interface components {
             at?: string;
             cause?: string;
             connection?: string;
+            count?: number;
             device?: string;
             epoch?: number;
             gateway?: string;
@@ -218,10 +219,11 @@ export interface components {
             };
             meta_version?: number;
             n?: number;
+            position?: string;
             reason?: components["schemas"]["Reason"];
             revision: number;
             topic?: string;
-            type: "user.online" | "user.offline" | "connection.opened" | "connection.closed" | "meta.changed" | "topic.joined" | "topic.left" | "gateway.up" | "gateway.down" | "gateway.draining" | "gateway.undrained" | "member.joined" | "member.left" | "topic.occupied" | "topic.vacated" | "progress";
+            type: "user.online" | "user.offline" | "connection.opened" | "connection.closed" | "meta.changed" | "topic.joined" | "topic.left" | "gateway.up" | "gateway.down" | "gateway.draining" | "gateway.undrained" | "member.joined" | "member.left" | "topic.occupied" | "topic.vacated" | "inbox.unconfirmed" | "progress";
             user?: string;
         };
         FailingGateway: {
@@ -279,6 +281,10 @@ export interface components {
             last_end: components["schemas"]["LastEnd"] | null;
             logout: components["schemas"]["LogoutAnswer"] | null;
             oldest_revision: number;
+        };
+        InboxState: {
+            confirmed: string;
+            unconfirmed: number;
         };
         Info: {
             cluster: string;
@@ -373,10 +379,12 @@ export interface components {
             rules: components["schemas"]["MemberRuleInfo"][];
         };
         MessagePage: {
+            confirmed?: string;
             messages: components["schemas"]["StoredMessageBody"][];
             more: boolean;
             position: string;
             recovered: boolean;
+            unconfirmed?: number;
         };
         MessageRuleDetails: {
             age_s: number;
@@ -384,6 +392,7 @@ export interface components {
             count: number;
             name: string;
             topics: string[];
+            unconfirmed_after_s?: number;
             users: string[];
         };
         MessageRuleList: {
@@ -528,6 +537,7 @@ export interface components {
             max_ms: number;
         };
         RefusedClients: {
+            addresses?: number;
             age_ms: number;
             count: number;
             reason: string;
@@ -877,6 +887,7 @@ export type GatewayState = components['schemas']['GatewayState'];
 export type Gateways = components['schemas']['Gateways'];
 export type HandlerError = components['schemas']['HandlerError'];
 export type HistoryBody = components['schemas']['HistoryBody'];
+export type InboxState = components['schemas']['InboxState'];
 export type Info = components['schemas']['Info'];
 export type KeyCreated = components['schemas']['KeyCreated'];
 export type KeyDetails = components['schemas']['KeyDetails'];

@@ -1,5 +1,6 @@
 /** Actions that change something: each names its effect first, and reports its result. */
 import { fill, h, failure } from './dom.js';
+import { refreshNow } from './live.js';
 
 const results = h('div', { class: 'results', role: 'status' });
 
@@ -17,6 +18,11 @@ export function report(text) {
   clearTimeout(timer);
   fill(results, h('p', {}, text));
   timer = setTimeout(() => fill(results), SHOWN_MS);
+}
+
+/** Closes the dialog of a page that is left. */
+export function closeDialog() {
+  document.querySelector('dialog')?.close();
 }
 
 /**
@@ -42,13 +48,25 @@ export function confirm({ title, effect, verb, isHarmful = false, fields = [], r
   const cancel = h('button', { type: 'button', onclick: () => dialog.close() }, 'Cancel');
   const parts = [h('h2', { id: 'dialog-title' }, title), h('div', { class: 'effect' }, effect), ...fields, problem];
   const form = h('form', { onsubmit: submit }, parts, h('div', { class: 'buttons' }, cancel, go));
-  const dialog = h('dialog', { 'aria-labelledby': 'dialog-title' }, form);
+  const dialog = h('dialog', { 'aria-labelledby': 'dialog-title', oncancel: stayWhileRunning }, form);
   let isDone = false;
+
+  /**
+   * A request that was sent can't be taken back.
+   *
+   * @param {Event} event
+   */
+  function stayWhileRunning(event) {
+    if (go.disabled) {
+      event.preventDefault();
+    }
+  }
 
   /** @param {Event} event */
   async function submit(event) {
     event.preventDefault();
     go.disabled = true;
+    cancel.disabled = true;
     fill(problem);
 
     try {
@@ -60,8 +78,13 @@ export function confirm({ title, effect, verb, isHarmful = false, fields = [], r
       }
     } catch (error) {
       fill(problem, failure(error));
+      if (!dialog.open) {
+        report(problem.textContent);
+      }
       go.disabled = false;
+      cancel.disabled = false;
     }
+    refreshNow();
   }
 
   return new Promise((resolve) => {

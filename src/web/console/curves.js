@@ -1,6 +1,6 @@
 /** Rates of pushes as small curves. */
-import { h, svg } from './dom.js';
-import { count, duration, rate } from './format.js';
+import { h, plain, svg } from './dom.js';
+import { count, duration, listed, rate } from './format.js';
 import { total } from './pushes.js';
 
 /** @typedef {import('./bodies.js').PushCounts} PushCounts */
@@ -71,4 +71,16 @@ function curve(values, label) {
     svg('polygon', { points: `0,${HEIGHT} ${points} ${right},${HEIGHT}` }),
     svg('polyline', { points }),
   );
+}
+
+/**
+ * Sentence about the pushes that the curves lack, or `null`. Each process counts its own.
+ *
+ * @param {PushStats} stats
+ * @param {import('./losses.js').Loss[]} losses
+ */
+export function missingCounts({ unknown, intervals, interval_ms: length }, losses) {
+  const recent = losses.filter(({ at }) => Date.now() - Date.parse(at) < intervals.length * length);
+  const names = new Set([...unknown, ...recent.map(({ gateway }) => `gateway ${gateway}`)]);
+  return names.size === 0 ? null : `These counts lack the pushes that services sent to ${listed([...names].map(plain))}.`;
 }

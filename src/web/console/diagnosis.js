@@ -8,9 +8,7 @@
 import { reachesCluster } from './access.js';
 import { get, withoutErrno } from './api.js';
 import { plain } from './dom.js';
-import { repeat } from './live.js';
-
-const REFRESH_MS = 2000;
+import { REFRESH_MS, repeat } from './live.js';
 
 /** Longest wait for a diagnosis. A read that hangs must not keep an old verdict on the screen. */
 const READ_WITHIN_MS = 20_000;

@@ -87,6 +87,10 @@ export function fill(element, ...children) {
 
   for (const [index, node] of wanted.entries()) {
     const old = present[index];
+    if (old instanceof HTMLDetailsElement && node instanceof HTMLDetailsElement) {
+      node.open = old.open;
+    }
+
     if (!old) {
       element.append(node);
     } else if (!old.isEqualNode(node)) {

@@ -100,3 +100,12 @@ export function ago(at) {
   const passed = Date.now() - Date.parse(at ?? '');
   return Number.isNaN(passed) ? '' : `${duration(passed)} ago`;
 }
+
+/**
+ * Items of a list that a person has typed, separated by commas or lines.
+ *
+ * @param {string} text
+ */
+export function separated(text) {
+  return text.split(/[,\r\n]/).flatMap((item) => item.trim() || []);
+}

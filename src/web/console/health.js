@@ -98,16 +98,22 @@ export function stateOf(gateway) {
 }
 
 /**
- * Members with their versions, and with marks on those that load their state or are stalled.
+ * Members with their versions, and with marks on those that load their state, are stalled, or lack a
+ * majority.
  *
  * @param {Cluster} cluster
  * @param {Process[]} processes
  * @returns {Member[]}
  */
-export function membersOf({ members, loading }, processes) {
+export function membersOf({ members, loading, quorum }, processes) {
   const stalled = new Set(processes.flatMap(({ report }) => report?.stalls ?? []).map(({ node }) => node));
+  const reports = processes.flatMap(({ report }) => report ?? []);
+  const voters = members.filter(({ role, state }) => role === 'voter' && state !== 'unknown');
+  const isUnconfirmed = reports.length > 0 && reports.every((report) => !report.is_confirmed);
+
   return members.map((member) => ({
     ...member,
+    lacksMajority: voters.length < quorum || isUnconfirmed,
     version: processes.find(({ role, id }) => role === 'directory' && id === String(member.id))?.version,
     isLoading: loading.includes(member.id) && member.state !== 'unknown',
     isStalled: stalled.has(member.id),
@@ -133,7 +139,7 @@ export function stateOfNode(member) {
   if (member.isLoading) {
     return { level: 'warn', text: `${member.state}, loading` };
   }
-  if (member.state === 'candidate') {
+  if (member.state === 'candidate' || member.lacksMajority) {
     return { level: 'warn', text: 'looks for a majority' };
   }
   if ((member.lag ?? 0) > LAG_MAX) {

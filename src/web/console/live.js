@@ -9,6 +9,9 @@ const REST = 3;
 /** Longest pause. Faults must not stay unseen because they make reads slow. */
 const REST_MS_MAX = 10_000;
 
+/** Time between two reads. The stream of changes has no subscriptions, bans, rules or stalls. */
+export const REFRESH_MS = 2000;
+
 const RETRY_MS = { first: 500, most: 15_000 };
 
 /**
@@ -20,7 +23,7 @@ const RETRY_MS = { first: 500, most: 15_000 };
  */
 function pause(ms, signal) {
   return new Promise((resolve) => {
-    const timer = setTimeout(done, ms);
+    const timer = setTimeout(done, signal.aborted ? 0 : ms);
     signal.addEventListener('abort', done, { once: true });
     function done() {
       clearTimeout(timer);
@@ -46,6 +49,16 @@ async function visible(signal) {
   }
 }
 
+/** Ends the pauses of all repeated tasks. */
+let waking = new AbortController();
+
+/** Lets all repeated tasks run again at once, after an action of the user. */
+export function refreshNow() {
+  const former = waking;
+  waking = new AbortController();
+  former.abort();
+}
+
 /**
  * Repeats a task until the page is left.
  *
@@ -56,10 +69,11 @@ async function visible(signal) {
 export async function repeat(ms, signal, task) {
   while (!signal.aborted) {
     const began = performance.now();
+    const woken = waking.signal;
     await task();
 
     const rest = Math.min(REST * (performance.now() - began), REST_MS_MAX);
-    await pause(Math.max(ms, rest), signal);
+    await pause(Math.max(ms, rest), AbortSignal.any([signal, woken]));
     await visible(signal);
   }
 }
@@ -77,6 +91,7 @@ export async function repeat(ms, signal, task) {
  * @param {Record<string, string>} filter parameters of `GET /v1/watch`
  * @param {AbortSignal} signal
  * @param {Reader} reader
+ * @returns {Promise<Record<string, string>>} parameters with which a later call goes on
  */
 export async function follow(filter, signal, reader) {
   const query = new URLSearchParams(filter);
@@ -86,6 +101,7 @@ export async function follow(filter, signal, reader) {
     await visible(signal);
     try {
       for await (const { id, event, data } of events(`v1/watch?${query}`, untilHidden(signal))) {
+        signal.throwIfAborted();
         delay = RETRY_MS.first;
         if (id !== '') {
           query.set('from_revision', id);
@@ -94,12 +110,12 @@ export async function follow(filter, signal, reader) {
       }
     } catch (error) {
       if (signal.aborted) {
-        return;
+        break;
       }
       if (error instanceof ApiError) {
         reader.onState?.(error.message);
         if ([400, 401, 403].includes(error.status)) {
-          return;
+          break;
         }
       }
     }
@@ -107,6 +123,7 @@ export async function follow(filter, signal, reader) {
     await pause(delay * (0.5 + Math.random()), signal);
     delay = Math.min(2 * delay, RETRY_MS.most);
   }
+  return Object.fromEntries(query);
 }
 
 /**

@@ -4,6 +4,7 @@ import { ApiError, change, parseExactly, path, send } from './api.js';
 import { confirm } from './confirm.js';
 import { fill, h, name, plain, short } from './dom.js';
 import { count, listed, time } from './format.js';
+import { refreshNow } from './live.js';
 import { table } from './table.js';
 
 /** @typedef {import('./bodies.js').MessagePage} MessagePage */
@@ -46,34 +47,31 @@ export function messageSection(kind, owner, signal) {
     limit: Infinity,
   });
 
-  const older = h('button', { type: 'button', hidden: true, onclick: () => void show(last + STEP) }, 'Show older');
-  const again = h('button', { type: 'button', onclick: () => void show(last) }, 'Refresh');
-  const ask = async () => {
-    if (await remove(route, owner)) {
-      await show(last);
-    }
-  };
+  const older = h('button', { type: 'button', hidden: true, onclick: showOlder }, 'Show older');
+  const ask = () => void remove(route, owner);
   const clear = can('control') && h('button', { type: 'button', onclick: ask }, 'Delete the messages …');
-  const buttons = h('div', { class: 'buttons' }, older, again, clear);
+  const buttons = h('div', { class: 'buttons' }, older, clear);
   const section = h('section', { hidden: true }, h('h2', {}, 'Stored messages'), note, messages.element, buttons);
   let last = seesPayloads ? STEP : 0;
 
-  /** @param {number} wanted */
-  async function show(wanted) {
+  function showOlder() {
+    last += STEP;
+    refreshNow();
+  }
+
+  messages.follow(signal, async () => {
     try {
+      const wanted = last;
       const page = await newest(route, wanted, signal);
-      last = wanted;
-      messages.show(page.messages.toReversed());
       older.hidden = page.more || page.messages.length < Math.max(wanted, 1);
       fill(note, summary(page));
       section.hidden = false;
+      return page.messages.toReversed();
     } catch (error) {
-      messages.fail(error);
       section.hidden = error instanceof ApiError && error.status === 409;
+      throw error;
     }
-  }
-
-  void show(last);
+  });
   return section;
 }
 

@@ -10,6 +10,7 @@ export interface Member extends Api.Member {
   /** From the list of processes. */
   version?: Api.Process['version'] | undefined;
   isStalled?: boolean;
+  lacksMajority?: boolean;
 }
 
 export interface Gateway extends Api.Gateway {

@@ -10,9 +10,7 @@ import { cached } from './api.js';
 import { asCard } from './diagnosis.js';
 import { plain } from './dom.js';
 import { count, listed, number, sentence } from './format.js';
-import { repeat } from './live.js';
-
-const REFRESH_MS = 2000;
+import { REFRESH_MS, repeat } from './live.js';
 
 /** Longest wait for the list. A read that hangs must not keep an old verdict on the screen. */
 const READ_WITHIN_MS = 15_000;

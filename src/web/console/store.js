@@ -6,10 +6,8 @@
 import { reachesCluster } from './access.js';
 import { cached } from './api.js';
 import { size } from './format.js';
-import { repeat } from './live.js';
+import { REFRESH_MS, repeat } from './live.js';
 import { mark } from './marks.js';
-
-const REFRESH_MS = 2000;
 
 /** @type {Record<import('./bodies.js').StoreState, import('./health.js').Level>} */
 const LEVELS = { ready: 'good', full: 'bad', unavailable: 'bad', unknown: 'warn' };

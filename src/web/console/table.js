@@ -1,6 +1,7 @@
-/** Tables that are refreshed in place, and lists that are read page by page. */
+/** Tables that follow the directory in place, also over several pages of a list. */
 import { failure, fill, h } from './dom.js';
 import { number } from './format.js';
+import { REFRESH_MS, refreshNow, repeat } from './live.js';
 
 /** Rows that are shown before the reader asks for more. */
 const ROWS = 100;
@@ -101,52 +102,72 @@ export function table({ caption, columns, key, empty, limit = ROWS }) {
     note.hidden = true;
   }
 
-  return { element, show, fail };
+  /**
+   * Keeps the rows current until the page is left.
+   *
+   * @param {AbortSignal} signal
+   * @param {() => Promise<T[] | { rows: T[], without: string }>} read
+   */
+  function follow(signal, read) {
+    void repeat(REFRESH_MS, signal, async () => {
+      try {
+        const found = await read();
+        const { rows, without } = Array.isArray(found) ? { rows: found, without: empty } : found;
+        show(rows, without);
+      } catch (error) {
+        if (!signal.aborted) {
+          fail(error);
+        }
+      }
+    });
+  }
+
+  return { element, show, fail, follow };
 }
 
 /** Pages without any row that are read in a row, before the reader has to ask for more. */
 const EMPTY_PAGES = 20;
 
 /**
- * Table of a list that the API returns in pages.
+ * Table of a list that the API returns in pages. Each refresh reads all pages that are shown.
  *
  * @template T
  * @param {Parameters<typeof table<T>>[0]} options
+ * @param {AbortSignal} signal
  * @param {(cursor: string) => Promise<{ rows: T[], next: string | null }>} read the first cursor is ''
  */
-export function pages(options, read) {
-  const { element, show, fail } = table({ ...options, limit: Infinity });
-  const more = h('button', { type: 'button', hidden: true, onclick: () => void next() }, 'Show more');
-  /** @type {T[]} */
-  let rows = [];
-  let cursor = '';
+export function pages(options, signal, read) {
+  const list = table({ ...options, limit: Infinity });
+  const more = h('button', { type: 'button', hidden: true, onclick: showMore }, 'Show more');
+  let wanted = 1;
 
-  async function next() {
-    more.disabled = true;
-    try {
-      let page = await read(cursor);
-      for (let left = EMPTY_PAGES; page.rows.length === 0 && page.next !== null && left > 0; left -= 1) {
-        page = await read(page.next);
-      }
+  function showMore() {
+    wanted += 1;
+    refreshNow();
+  }
 
-      rows = [...rows, ...page.rows];
-      cursor = page.next ?? '';
-      show(rows, page.next === null ? options.empty : 'Nothing so far. More remains to be searched.');
-      more.hidden = page.next === null;
-    } catch (error) {
-      fail(error);
-      more.hidden = false;
+  /** @param {string} cursor */
+  async function nextRows(cursor) {
+    let page = await read(cursor);
+    for (let left = EMPTY_PAGES; page.rows.length === 0 && page.next !== null && left > 0; left -= 1) {
+      page = await read(page.next);
     }
-    more.disabled = false;
+    return page;
   }
 
-  /** Reads the list again from its start. */
-  function reload() {
-    rows = [];
-    cursor = '';
-    return next();
-  }
+  list.follow(signal, async () => {
+    /** @type {T[]} */
+    const rows = [];
+    /** @type {string | null} */
+    let cursor = '';
+    for (let count = 0; count < wanted && cursor !== null; count += 1) {
+      const page = await nextRows(cursor);
+      rows.push(...page.rows);
+      cursor = page.next;
+    }
 
-  void next();
-  return { element: h('div', {}, element, more), reload };
+    more.hidden = cursor === null;
+    return { rows, without: cursor === null ? options.empty : 'Nothing so far. More remains to be searched.' };
+  });
+  return h('div', {}, list.element, more);
 }

@@ -27,10 +27,11 @@ const LOBBY = 'lobby';
 
 /**
  * Options of the library. The short heartbeat reveals a frozen gateway also while no messages flow,
- * a reloaded page is another device, and the policy of the page allows only WebSockets.
+ * a reloaded page is another device, and the policy of the page allows only WebSockets. A
+ * real user of the same name has not seen the stored messages that arrive here.
  * @type {import('./switchboard.js').Options}
  */
-const OPTIONS = { device: DEVICE, heartbeat: 1000, storage: null, transports: ['websocket'] };
+const OPTIONS = { device: DEVICE, heartbeat: 1000, storage: null, transports: ['websocket'], inbox: { confirm: false } };
 
 /** Messages in a window. Older ones are removed. */
 const MESSAGES_MAX = 100;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use smallvec::SmallVec;
 use switchboard_directory::{Revision, scope};
+use switchboard_runtime::clock::Rfc3339;
 
 use crate::delivery::{Message, Order, Payload};
 use crate::receipt::Ack;
@@ -131,6 +132,9 @@ impl PushTail {
             order: message.order,
         };
 
+        let at = message
+            .stored_ms
+            .map_or_else(String::new, |ms| format!("\"at\":\"{}\",", Rfc3339(ms)));
         let from = message.publisher().map_or_else(String::new, |from| {
             let json = serde_json::to_string(&from).expect("texts have a JSON form");
             format!("\"from\":{json},")
@@ -146,7 +150,7 @@ impl PushTail {
         };
         let data = message.data.text();
 
-        let parts = [&*from, volatile, before, &data, after];
+        let parts = [&*at, &from, volatile, before, &data, after];
         Self::encode(&message.id, fields, message.ack == Ack::Client, &parts)
     }
 

@@ -52,6 +52,12 @@ pub struct EventLine<'a> {
     /// Reason for the end of a connection or session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
+    /// In `inbox.unconfirmed`: position of the newest overdue message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub position: Option<&'a str>,
+    /// In `inbox.unconfirmed`: number of retained messages up to there that are not confirmed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
     /// Time of the change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<&'a str>,

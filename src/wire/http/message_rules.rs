@@ -23,6 +23,10 @@ pub struct MessageRuleBody {
     /// Maximum size of the messages in each stream, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
+    /// Seconds after which a message that no client has confirmed causes `inbox.unconfirmed`. The
+    /// value is below `age_s`, and 0 turns these events off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unconfirmed_after_s: Option<u64>,
 }
 
 /// Message rule.
@@ -41,6 +45,9 @@ pub struct MessageRuleDetails {
     pub age_s: u32,
     /// Maximum size of the messages in each stream, in bytes.
     pub bytes: u32,
+    /// Seconds after which an unconfirmed message causes `inbox.unconfirmed`; absent: never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unconfirmed_after_s: Option<u32>,
 }
 
 /// Message rules of an app.

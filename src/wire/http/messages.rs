@@ -11,12 +11,38 @@ use crate::raw_value::RawValueEq;
 pub struct MessagePage {
     /// Messages, oldest first.
     pub messages: Vec<StoredMessageBody>,
-    /// End of this page, and `since` of the next read.
+    /// End of this page, and `since` of the next read. After a read with `before`: position of
+    /// the oldest message, and `before` of the next read.
     pub position: String,
-    /// Whether the stream goes on after `position`, with messages or with a gap.
+    /// Whether the stream goes on beyond `position`, with messages or with a gap.
     pub more: bool,
     /// `false` if messages between the start of the read and `position` are missing.
     pub recovered: bool,
+    /// Of an inbox: position up to which all messages are confirmed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confirmed: Option<String>,
+    /// Of an inbox: number of retained messages after `confirmed`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unconfirmed: Option<u64>,
+}
+
+/// Body of `POST /v1/users/{user}/messages/confirm`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ConfirmBody {
+    /// Position or ID of the newest message that the user has received.
+    pub position: String,
+}
+
+/// Confirmations of an inbox.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct InboxState {
+    /// Position up to which all messages are confirmed.
+    pub confirmed: String,
+    /// Number of retained messages after that position.
+    pub unconfirmed: u64,
 }
 
 /// Stored message.

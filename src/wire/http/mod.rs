@@ -65,7 +65,8 @@ pub use message_rules::{
 };
 pub use message_store::{MessageStoreReport, StoreState};
 pub use messages::{
-    AppStreams, MessagePage, MessagesDeleted, StoredMessageBody, StreamDetails, StreamList,
+    AppStreams, ConfirmBody, InboxState, MessagePage, MessagesDeleted, StoredMessageBody,
+    StreamDetails, StreamList,
 };
 pub use push::{
     PushAnswer, PushBatchAnswer, PushOutcome, PushResult, PushTarget, UserPushed, UsersPushAnswer,

@@ -155,16 +155,16 @@ export function lineOf(shell, pattern) {
 }
 
 /**
- * Child of `dev` that runs a gateway. Only its environment names its addresses.
+ * Child of `dev` that runs a gateway or a directory node. Only its environment names its addresses.
  * @param {number | undefined} dev
- * @param {Gateway | undefined} gateway
+ * @param {{ api: string } | undefined} addresses
  */
-export function processOf(dev, gateway) {
-  assert(gateway);
+export function processOf(dev, addresses) {
+  assert(addresses);
   const tasks = readdirSync(`/proc/${dev}/task`);
   const children = tasks.flatMap((task) => childrenOf(`/proc/${dev}/task/${task}`));
-  const child = children.find((id) => readFileSync(`/proc/${id}/environ`, 'utf8').includes(`"${gateway.clients}"`));
-  assert(child, `no process of ${gateway.id}`);
+  const child = children.find((id) => readFileSync(`/proc/${id}/environ`, 'utf8').includes(`"${addresses.api}"`));
+  assert(child, `no process at ${addresses.api}`);
   return Number(child);
 }
 

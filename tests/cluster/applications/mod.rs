@@ -65,6 +65,11 @@ async fn the_lock_on_a_document_works_as_printed_through_reloads_a_logout_and_fa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_back_end_learns_of_the_messages_that_no_page_has_confirmed() {
+    follow_guide("inbox/story.js", &PRICES, json!({})).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Prometheus and some minutes: the stage `fleet` of .ci/full"]
 async fn the_operator_of_a_fleet_sees_what_its_users_experience() {
     let programs = ["haproxy", "jq", "prometheus"];

@@ -8,6 +8,7 @@ export class Network {
   /** @type {Set<Socket>} */
   #sockets = new Set();
   #isUp = true;
+  #isSilent = false;
 
   /**
    * Returns an address that leads to `target`.
@@ -17,6 +18,7 @@ export class Network {
     const { hostname, port } = new URL(`tcp://${target}`);
     const server = createServer({ noDelay: true }, (client) => {
       if (!this.#isUp) return void client.destroy();
+      if (this.#isSilent) return void client.on('error', () => {});
       const gateway = connect({ host: hostname, port: Number(port), noDelay: true });
       this.#forward(client, gateway);
       this.#forward(gateway, client);
@@ -34,6 +36,12 @@ export class Network {
     for (const socket of this.#sockets) socket.destroy();
     await meanwhile();
     this.#isUp = true;
+  }
+
+  /** Drops all bytes from now on, and tells neither end, as when a phone enters a tunnel. */
+  fallSilent() {
+    this.#isSilent = true;
+    for (const socket of this.#sockets) socket.unpipe().resume();
   }
 
   /** @param {Socket} from @param {Socket} to */

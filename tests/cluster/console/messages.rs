@@ -27,6 +27,7 @@ async fn rules_are_set_and_stored_messages_are_shown_as_text_and_deleted() {
     // The form overwrites nothing that another operator sets while it is open.
     browser.press("Change chat").await;
     browser.fill("Messages", "4321").await;
+    browser.fill("Seconds to confirm", "30").await;
     request(
         http,
         api,
@@ -39,6 +40,7 @@ async fn rules_are_set_and_stored_messages_are_shown_as_text_and_deleted() {
     let rule = http.get(api, "/v1/message-rules").await.body["rules"][0].take();
     assert_eq!(rule["topics"], json!(["room:*", "the hall"]));
     assert_eq!(rule["age_s"], 999_999);
+    assert_eq!(rule["unconfirmed_after_s"], 30);
 
     browser.press("Create a rule …").await;
     browser.fill("Name", "news").await;

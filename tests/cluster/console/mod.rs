@@ -2,6 +2,7 @@
 
 mod browser;
 mod calls;
+mod changes;
 mod custom;
 mod messages;
 mod servers;
@@ -96,8 +97,9 @@ async fn the_first_screen_names_the_process_that_failed() {
         .kill();
     browser
         .sees(&[
-            "New clients can’t connect",
+            "Nobody can be reached",
             "The directory has no majority",
+            "Gateway gw-2 was lost",
             "1 of 3 directory nodes answer",
         ])
         .await;

@@ -86,7 +86,7 @@ async fn deploy_and_crash(browser: &mut Browser, cluster: &Cluster, key: Option<
     for number in 0..7 {
         drop(start(cluster, key, &format!("dead-{number}"), "bob").await);
     }
-    let crashes = format!("7 servers of {CHAT} crashed");
+    let crashes = format!("7 servers of {CHAT:?} crashed");
     visit(browser, "#/", &[&crashes, "7 crashed, 1 closed in order"]).await;
     browser
         .sees_verdict(&format!("{FINE}, with 1 warning"))

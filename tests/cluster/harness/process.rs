@@ -217,6 +217,12 @@ impl Process {
         self.program.log()
     }
 
+    /// Waits until the log has this text.
+    pub async fn await_log(&self, text: &str) {
+        let has_text = async || self.log().contains(text).then_some(());
+        super::eventually(&format!("the log has {text:?}"), has_text).await;
+    }
+
     pub fn pid(&self) -> u32 {
         self.program.pid().unwrap()
     }

@@ -74,7 +74,7 @@ impl Socket {
         .await
     }
 
-    async fn try_open_asking(
+    pub async fn try_open_asking(
         address: &str,
         path: &str,
         headers: &[(&str, &str)],

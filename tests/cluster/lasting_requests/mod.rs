@@ -12,7 +12,7 @@ use crate::session_streams::process::Stream;
 
 /// Routes that a caller can't make wait. They answer from memory, or after one exchange with the
 /// leader, the store or the gateways.
-const BRIEF: [&str; 40] = [
+const BRIEF: [&str; 42] = [
     "GET /accept-traffic",
     "GET /livez",
     "GET /metrics",
@@ -49,7 +49,9 @@ const BRIEF: [&str; 40] = [
     "DELETE /v1/member-rules/{name}",
     "DELETE /v1/message-rules/{name}",
     "DELETE /v1/topics/{topic}/messages",
+    "DELETE /v1/topics/{topic}/messages/{position}",
     "DELETE /v1/users/{user}/messages",
+    "DELETE /v1/users/{user}/messages/{position}",
     "DELETE /v1/webhooks/{id}",
     "POST /v1/cluster/snapshot",
     "POST /v1/webhooks:resume",

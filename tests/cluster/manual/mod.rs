@@ -88,6 +88,11 @@ async fn the_readme_getting_started_and_the_tutorial_work_as_printed() {
 }
 
 #[tokio::test]
+async fn three_hosts_find_each_other_on_ordinary_networks() {
+    run_on_hosts("deploy/networks.py").await;
+}
+
+#[tokio::test]
 async fn procedures_in_sequence_keep_the_data_and_the_stored_messages() {
     run_on_hosts("deploy/on_hosts.py").await;
 }

@@ -13,7 +13,7 @@ const NAME: &str = "sample";
 
 const OPERATIONS: &str = "watch pushToUser pushToUsers callUser getUser getUsers getConnection \
     listConnections listTopicUsers listRuleTopics listUserTopics disconnectUser setConnectionMeta \
-    listUserMessages deleteUserMessages setMemberRule listMemberRules";
+    listUserMessages deleteUserMessages confirmUserMessages setMemberRule listMemberRules";
 
 /// Runs the check, and makes the calls that it asks for.
 pub async fn drive(check: &mut Command) -> Output {
@@ -59,6 +59,7 @@ async fn call(client: &Client, operation: &str) -> Result<String, Error> {
         "setConnectionMeta" => shown(client.set_meta(NAME, &1, None).await),
         "listUserMessages" => shown(client.user_messages(NAME).next().await),
         "deleteUserMessages" => shown(client.delete_user_messages(NAME).await),
+        "confirmUserMessages" => shown(client.confirm_messages(NAME, NAME).await),
         "setMemberRule" => shown(client.set_member_rule(NAME, &[NAME], None).await),
         "listMemberRules" => shown(client.member_rules().await),
         _ => panic!("no call for {operation}"),

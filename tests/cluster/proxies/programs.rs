@@ -104,6 +104,29 @@ pub const RANDOM: Configuration = Configuration {
     ),
 };
 
+/// Proxy that serves the API of one gateway below `/ops/board/`, and forbids frames as many do.
+pub const PREFIX: Configuration = Configuration {
+    name: "prefix",
+    program: Program::Nginx,
+    source: Source::Text(
+        "events {}
+        http {
+            access_log off;
+            server {
+                listen 80;
+                listen 8080;
+                location /ops/board/ {
+                    proxy_pass http://10.0.0.21:8100/;
+                    proxy_http_version 1.1;
+                    proxy_set_header Host $http_host;
+                    proxy_buffering off;
+                    add_header X-Frame-Options DENY;
+                }
+            }
+        }\n",
+    ),
+};
+
 pub const ALL: [Configuration; 6] = [
     NGINX,
     HAPROXY,

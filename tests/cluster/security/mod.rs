@@ -14,7 +14,7 @@ mod secret_files;
 mod secrets;
 mod strangers;
 pub mod traffic;
-mod urls;
+pub(crate) mod urls;
 
 use std::path::Path;
 

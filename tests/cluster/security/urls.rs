@@ -22,7 +22,7 @@ const APP: PusherApp = PusherApp {
 
 /// Starts a receiver. Returns its URL with credentials, and the path of each request, which must
 /// have them.
-async fn receiver() -> (String, mpsc::UnboundedReceiver<String>) {
+pub(crate) async fn receiver() -> (String, mpsc::UnboundedReceiver<String>) {
     let (sender, paths) = mpsc::unbounded_channel();
     let routes = Router::new().fallback(move |uri: Uri, headers: HeaderMap| async move {
         let expected = format!("Basic {}", STANDARD.encode(format!("ann:{PASSWORD}")));

@@ -1,6 +1,8 @@
 //! Clusters of `serve`: processes that are a node and a gateway each.
 
+mod diagnoses;
 mod failures;
+mod own_node;
 mod restarts;
 mod second_clusters;
 mod start;
@@ -20,7 +22,7 @@ fn key(place: u64) -> String {
 
 impl Cluster {
     /// Creates a secured cluster whose clients need no tokens, without starting any process.
-    fn for_hosts() -> Self {
+    pub fn for_hosts() -> Self {
         let mut cluster = Self::secured(3);
         cluster.set("SWITCHBOARD_ANONYMOUS_CLIENTS", "true");
         cluster
@@ -38,18 +40,18 @@ impl Cluster {
         self.gateways.insert(key(place), host);
     }
 
-    async fn start_hosts(&mut self) {
+    pub async fn start_hosts(&mut self) {
         for place in HOSTS {
             self.start_host(place).await;
         }
         self.wait_ready().await;
     }
 
-    fn host(&self, place: u64) -> &Process {
+    pub fn host(&self, place: u64) -> &Process {
         self.gateway(&key(place))
     }
 
-    fn host_mut(&mut self, place: u64) -> &mut Process {
+    pub fn host_mut(&mut self, place: u64) -> &mut Process {
         self.gateways.get_mut(&key(place)).unwrap()
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::http::Method;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
+use switchboard_runtime::clock;
 use switchboard_test_kit::released_program;
 
 use super::process::Stream;
@@ -280,7 +281,9 @@ async fn users_of_gateways_have_the_same_causes_and_count_for_no_server() {
     let path = path_of(&cluster, &file, "ann", 60).await;
     let mut ann = Socket::open(cluster.gateway("gw-1"), &path).await;
     ann.welcome().await;
-    post(&cluster, "/v1/users/ann/logout").await;
+    // Without a time, a kick would race with the gateway's own check of the token.
+    let logout = json!({ "issued_before": clock::rfc3339(clock::wall_ms()) });
+    send(&cluster, Method::POST, "/v1/users/ann/logout", logout).await;
     expect_end(&cluster, "ann", "closed", "logged_out").await;
 
     let api = cluster.node(1).api();

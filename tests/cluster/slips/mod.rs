@@ -23,7 +23,7 @@ impl Cluster {
     }
 
     /// Body of a request that has to succeed.
-    async fn granted(&self, request: &str, body: Value) -> Value {
+    pub async fn granted(&self, request: &str, body: Value) -> Value {
         let api = self.apis().pop().unwrap();
         crate::retention::story::request(&self.http, &api, request, body).await
     }

@@ -104,8 +104,8 @@ async fn a_start_with_an_older_apps_file_disables_an_app_and_keeps_all_that_it_h
     }
 
     restart_with(&mut cluster, entry("blog"), false).await;
-    let log = cluster.node(1).log();
-    assert!(log.contains("a fixed app is disabled"), "{log}");
+    // The node logs the change after it has applied it.
+    cluster.node(1).await_log("a fixed app is disabled").await;
 
     restart_with(&mut cluster, entry("blog") + &entry("shop"), true).await;
     let bans = cluster.granted("GET /v1/bans?app=shop", Value::Null).await;

@@ -5,6 +5,7 @@ mod embedded;
 mod engines;
 mod eviction;
 mod failover;
+mod inboxes;
 pub mod maintenance;
 mod pushes;
 pub mod redis;

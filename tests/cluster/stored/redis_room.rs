@@ -110,8 +110,8 @@ async fn an_app_leaves_room_for_others_and_frees_its_own_by_lower_limits_and_by_
         async || (push(&cluster, "trial", "new", &large).await.status == 202).then_some(());
     eventually("lower limits make room", has_room).await;
     change(&cluster, Method::DELETE, "/v1/apps/trial", Value::Null).await;
-    eventually("only the keys of ann are left", async || {
-        (redis.try_count("*{*").await? == 2).then_some(())
+    eventually("only the three keys of ann are left", async || {
+        (redis.try_count("*{*").await? == 3).then_some(())
     })
     .await;
 }

@@ -417,7 +417,8 @@ async fn the_command_line_stores_lists_and_deletes() {
         out.contains(r#""\u{202e}one""#) && out.lines().count() == 2,
         "{out}"
     );
-    let next = err.trim().strip_prefix("there are more: ").unwrap();
+    let (badge, next) = err.trim().split_once("\nthere are more: ").unwrap();
+    assert!(badge.ends_with("unconfirmed: 2"), "{badge}");
     let (out, _) = run(&format!("messages list --user a/b --no-headers {next}"), 0).await;
     assert!(
         out.trim().ends_with("éé…") && out.lines().count() == 1,

@@ -35,6 +35,9 @@ const OPEN: [&str; 10] = [
     "/accept-traffic",
 ];
 
+/// Well-formed position of no stream.
+const POSITION: &str = "664ac7637b5f9-db03b5a4";
+
 /// Requests of one app to one process.
 struct Visit<'a> {
     api: &'a str,
@@ -53,6 +56,7 @@ impl Visit<'_> {
         let request = route
             .replace("{user}", "alice")
             .replace("{topic}", "live:%2F%2F1")
+            .replace("{position}", POSITION)
             .replace("{id}", &self.id);
         let request = request.replace("{name}", "own").replace("{session}", "s-0");
         println!("{} at {}: {request}", self.tenant.app, self.api);
@@ -159,7 +163,12 @@ impl Visit<'_> {
                 self.send(&format!("{method} {path}"), Value::Null, 409)
                     .await;
             }
+            self.send(&format!("DELETE {path}/{{position}}"), Value::Null, 409)
+                .await;
         }
+        let body = json!({ "position": POSITION });
+        self.send("POST /v1/users/{user}/messages/confirm", body, 409)
+            .await;
     }
 
     /// A message that reached another app fails the next visit of that app.
@@ -517,7 +526,9 @@ async fn every_route_serves_one_app_or_refuses_its_keys() {
             .get(&cluster.node(1).api(), "/v1/audit?app=shop&user=alice")
             .await,
     );
-    let entry = &audit["entries"][0];
+    // The directory stores only 100 refusals for a key, and this test causes more.
+    let mut entries = audit["entries"].as_array().unwrap().iter();
+    let entry = entries.find(|entry| entry["status"] == 204).unwrap();
     assert_eq!(
         json!([entry["app"], entry["key"], entry["action"]]),
         json!(["shop", "shop/service", "user.unban"])

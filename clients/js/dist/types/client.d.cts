@@ -9,6 +9,7 @@ export declare class Switchboard<Events = Untyped> extends Emitter<ClientEvents<
     private _state;
     private _identity;
     private _session;
+    private _confirmations;
     private readonly _urls;
     private readonly _options;
     private readonly _timeoutMs;
@@ -65,6 +66,11 @@ export declare class Switchboard<Events = Untyped> extends Emitter<ClientEvents<
      */
     publish<Name extends EventName<Events>>(topic: string, event: Name, ...rest: PublishArguments<EventData<Events, Name>>): Promise<boolean>;
     /**
+     * Confirms the user's inbox up to this position, for all devices. Without a connection, the
+     * client does that after the next one of the same user has begun.
+     */
+    confirm(position: string): void;
+    /**
      * Sets the `status` that presence shows for this client, also after reconnects: JSON of at most
      * 512 bytes, or `null` for none.
      */
@@ -98,6 +104,9 @@ export declare class Switchboard<Events = Untyped> extends Emitter<ClientEvents<
     probe(): void;
     /** Changes the connection of the parts that write to it. */
     private _use;
+    /** Each user has new ones, which the running listeners of the former user can't reach. */
+    private _newConfirmations;
+    private _expectConfirmation;
     private _noteUsers;
     private _emitPush;
     private _push;

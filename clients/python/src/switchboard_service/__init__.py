@@ -12,6 +12,8 @@ from ._events import (
     Change,
     ChangeType,
     Compacted,
+    InboxChange,
+    InboxChangeType,
     MemberChange,
     MemberChangeType,
     OccupancyChange,
@@ -20,7 +22,7 @@ from ._events import (
 from ._lookups import Connection, Member, Members, Topic, User
 from ._member_rules import MemberRule, RuleTopics, TopicUsers, UserTopic, UserTopics
 from ._message_rules import MessageRule
-from ._messages import Messages, StoredMessage
+from ._messages import InboxState, Messages, StoredMessage
 from ._open_calls import AnsweringClient, IncomingCall
 from ._options import BatchItem
 from ._pushes import Offline, PushResult, Receipt, Refused, Sent, Unsettled
@@ -57,6 +59,9 @@ __all__ = [
     "Connection",
     "Disconnection",
     "HandlerError",
+    "InboxChange",
+    "InboxChangeType",
+    "InboxState",
     "IncomingCall",
     "Logout",
     "Member",

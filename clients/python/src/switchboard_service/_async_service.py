@@ -13,7 +13,7 @@ from ._failover import ATTEMPT, Cluster
 from ._lookups import Connection, Members, Topic, User
 from ._member_rules import MemberRule, RuleTopics, TopicUsers, UserTopics
 from ._message_rules import MessageRule
-from ._messages import Messages
+from ._messages import InboxState, Messages
 from ._options import (
     AnyWatchOptions,
     BanListOptions,
@@ -115,6 +115,11 @@ class AsyncService:
         """Reads the stored messages of a user. Each page has its own deadline."""
         return await self._read(_messages.Reader("users", user_name(user), options))
 
+    async def confirm_user_messages(self, user: UserId, position: str, **options: Unpack[CallOptions]) -> InboxState:
+        """Confirms the messages of a user up to the one with this position or ID, for all devices.
+        An earlier one changes nothing."""
+        return await self._transport.run(_messages.confirm(user_name(user), position, options))
+
     async def topic_messages(self, topic: str, **options: Unpack[RangeOptions]) -> Messages:
         """Reads the stored messages of a topic. Each page has its own deadline."""
         return await self._read(_messages.Reader("topics", topic, options))
@@ -126,6 +131,14 @@ class AsyncService:
     async def delete_topic_messages(self, topic: str, **options: Unpack[CallOptions]) -> int:
         """Deletes the stored messages of a topic, and returns their number."""
         return await self._transport.run(_messages.delete("topics", topic, options))
+
+    async def delete_user_message(self, user: UserId, position: str, **options: Unpack[CallOptions]) -> bool:
+        """Deletes the message of a user with this position or ID. False if there was none."""
+        return await self._transport.run(_messages.delete_one("users", user_name(user), position, options))
+
+    async def delete_topic_message(self, topic: str, position: str, **options: Unpack[CallOptions]) -> bool:
+        """Deletes the message of a topic with this position or ID. False if there was none."""
+        return await self._transport.run(_messages.delete_one("topics", topic, position, options))
 
     async def user(self, user: UserId, **options: Unpack[ReadOptions]) -> User:
         """Looks up a user."""

@@ -23,6 +23,8 @@ MemberChangeType = Literal["member.joined", "member.left"]
 
 OccupancyChangeType = Literal["topic.occupied", "topic.vacated"]
 
+InboxChangeType = Literal["inbox.unconfirmed"]
+
 
 @dataclass(frozen=True)
 class Change:
@@ -48,6 +50,21 @@ class Change:
     meta_version: int | None = None
     cause: str | None = None
     """In the `gateway.down` of a server: `closed`, `crashed`, `cut_off` or `key_revoked`."""
+    position: str | None = None
+    count: int | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class InboxChange(Change):
+    """Messages of an inbox that no client has confirmed in time. Select it with `isinstance`."""
+
+    # Only a reader that names this type gets it, so exhaustive matches of `ChangeType` lack it.
+    type: InboxChangeType  # type: ignore[assignment]
+    user: str
+    position: str
+    """Position of the newest overdue message."""
+    count: int
+    """Number of unconfirmed messages up to `position`."""
 
 
 @dataclass(frozen=True)
@@ -83,6 +100,7 @@ AnyChange = Change | MemberChange | OccupancyChange
 _CLASSES: dict[str, type[AnyChange]] = {
     **dict.fromkeys(get_args(MemberChangeType), MemberChange),
     **dict.fromkeys(get_args(OccupancyChangeType), OccupancyChange),
+    **dict.fromkeys(get_args(InboxChangeType), InboxChange),
 }
 
 

@@ -22,18 +22,22 @@ class MessageRule:
     age: int
     """Maximum age of a message, in seconds."""
     bytes: int
+    unconfirmed_after: int | None = None
+    """Delay of `inbox.unconfirmed`, in seconds; `None` if the rule causes no such event."""
 
 
 def put(name: str, options: MessageRuleOptions) -> Call[MessageRule]:
     check(options, MessageRuleOptions)
 
     age = options.get("age")
+    delay = options.get("unconfirmed_after")
     body = {
         "topics": listed(options.get("topics")),
         "users": user_names(options.get("users")),
         "count": options.get("count"),
         "age_s": None if age is None else math.ceil(age),
         "bytes": options.get("bytes"),
+        "unconfirmed_after_s": None if delay is None else math.ceil(delay),
     }
     return change("PUT", f"/v1/message-rules/{segment(name)}", present(body), _rule, options)
 
@@ -47,4 +51,4 @@ def read_all(options: ReadOptions) -> Call[list[MessageRule]]:
 
 
 def _rule(body: Json) -> MessageRule:
-    return decode(MessageRule, body, age=body["age_s"])
+    return decode(MessageRule, body, age=body["age_s"], unconfirmed_after=body.get("unconfirmed_after_s"))

@@ -1,10 +1,11 @@
-"""Calls and results that read and delete stored messages."""
+"""Calls and results that read, confirm and delete stored messages."""
 
 import base64
 import sys
 from dataclasses import dataclass, field
 from typing import Literal
 
+from ._control import change, removal
 from ._encoding import Json, decode, query, segment
 from ._failover import Call
 from ._options import CallOptions, RangeOptions, check
@@ -33,11 +34,23 @@ class Messages:
     messages: list[StoredMessage]
     """Oldest first."""
     position: str
-    """`since` of the next read."""
+    """`since` of the next read, or its `before` if this read had one."""
     more: bool
-    """Whether messages follow after `position`."""
+    """Whether the stream goes on beyond `position`."""
     recovered: bool
-    """False if messages before `position` are missing."""
+    """False if messages between the start and `position` are missing."""
+    confirmed: str | None = None
+    """Of an inbox: position up to which all messages are confirmed."""
+    unconfirmed: int = 0
+    """Of an inbox: number of retained messages after `confirmed`."""
+
+
+@dataclass(frozen=True)
+class InboxState:
+    confirmed: str
+    """Position up to which all messages are confirmed."""
+    unconfirmed: int
+    """Number of retained messages after that position."""
 
 
 class Reader:
@@ -46,12 +59,14 @@ class Reader:
     def __init__(self, kind: Kind, name: str, options: RangeOptions) -> None:
         check(options, RangeOptions)
         since = options.get("since")
+        before = options.get("before") or None
         limit = options.get("limit")
         last = None if since else options.get("last")
 
         self._path = _path(kind, name)
         self._deadline = options.get("deadline")
-        self._start: Json = {"since": since, "last": last}
+        self._start: Json = {"since": since, "before": before, "last": last}
+        self._is_backwards = before is not None
         self._wanted = min(sys.maxsize if limit is None else limit, last or sys.maxsize)
         self._messages: list[StoredMessage] = []
         self._recovered = True
@@ -62,13 +77,24 @@ class Reader:
         return Call("GET", path, lambda page, _: self._add(page), deadline=self._deadline)
 
     def _add(self, page: Json) -> Messages | None:
-        self._messages.extend(map(_message, page["messages"]))
+        index = 0 if self._is_backwards else len(self._messages)
+        self._messages[index:index] = map(_message, page["messages"])
         self._recovered &= page["recovered"]
-        self._start = {"since": page["position"]}
+        self._start = {"before" if self._is_backwards else "since": page["position"]}
 
         if page["more"] and len(self._messages) < self._wanted:
             return None
-        return Messages(self._messages, page["position"], page["more"], self._recovered)
+        return decode(Messages, page, messages=self._messages, recovered=self._recovered)
+
+
+def confirm(user: str, position: str, options: CallOptions) -> Call[InboxState]:
+    check(options, CallOptions)
+    path = f"{_path('users', user)}/confirm"
+    return change("POST", path, {"position": position}, lambda answer: decode(InboxState, answer), options)
+
+
+def delete_one(kind: Kind, name: str, position: str, options: CallOptions) -> Call[bool]:
+    return removal(f"{_path(kind, name)}/{segment(position)}", options)
 
 
 def delete(kind: Kind, name: str, options: CallOptions) -> Call[int]:

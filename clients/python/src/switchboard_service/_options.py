@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any, Literal, Required, TypedDict
 
-from ._events import ChangeType, MemberChangeType, OccupancyChangeType
+from ._events import ChangeType, InboxChangeType, MemberChangeType, OccupancyChangeType
 from ._users import UserId
 
 
@@ -79,10 +79,12 @@ class UserCallOptions(ConnectionCallOptions, total=False):
 
 
 class RangeOptions(CallOptions, total=False):
-    """Stored messages to read. Without `since` and `last` a read starts at the oldest one."""
+    """Stored messages to read. Without `since`, `before` and `last` a read starts at the oldest."""
 
     since: str | None
-    """Only messages after this position; wins over `last`."""
+    """Only messages after this position, or in an inbox after `"confirmed"`; wins over `last`."""
+    before: str | None
+    """Only the newest messages before the one with this position or ID; excludes `since`."""
     last: int | None
     """Only this many newest messages; 0 gives the current position."""
     limit: int | None
@@ -133,6 +135,8 @@ class MessageRuleOptions(CallOptions, total=False):
     """Maximum age of a message, rounded up to whole seconds; default 1 day."""
     bytes: int
     """Maximum size of the messages; default 1 MiB."""
+    unconfirmed_after: float | None
+    """Delay of `inbox.unconfirmed`, rounded up to whole seconds and below `age`; default 0: off."""
 
 
 class MemberRuleOptions(CallOptions, total=False):
@@ -159,7 +163,7 @@ class WatchOptions(_WatchFilters, total=False):
 
 
 class AnyWatchOptions(_WatchFilters, total=False):
-    types: Iterable[ChangeType | MemberChangeType | OccupancyChangeType]
+    types: Iterable[ChangeType | MemberChangeType | OccupancyChangeType | InboxChangeType]
 
 
 def check(options: Mapping[str, object], kind: Any) -> None:

@@ -55,7 +55,7 @@ async fn diagnose(context: &Context, host: &Host) {
     while !*context.stop.borrow() {
         let read = async {
             match service.get(&url, WITHIN).await {
-                Ok(reply) => Outcome::Ok(kinds(&reply.body)),
+                Ok(reply) => Outcome::Ok(findings(&reply.body)),
                 Err(failure) => failure.of_read(),
             }
         };
@@ -66,7 +66,12 @@ async fn diagnose(context: &Context, host: &Host) {
     }
 }
 
-fn kinds(diagnosis: &Value) -> Value {
+/// Kind of each finding, followed by its name if it has one.
+fn findings(diagnosis: &Value) -> Value {
     let findings = diagnosis["findings"].as_array().into_iter().flatten();
-    json!(findings.map(|finding| &finding["kind"]).collect::<Vec<_>>())
+    let described = findings.map(|finding| {
+        let words = [&finding["kind"], &finding["name"]];
+        Vec::from_iter(words.into_iter().filter_map(Value::as_str)).join(" ")
+    });
+    json!(Vec::from_iter(described))
 }

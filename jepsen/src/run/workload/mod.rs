@@ -8,6 +8,7 @@ mod cache;
 mod calls;
 pub mod definition;
 mod diagnosis;
+mod inboxes;
 mod last_look;
 mod leaders;
 mod lease;
@@ -52,6 +53,8 @@ pub const WORKLOADS: &[Workload] = &[
     streams::STREAMS,
     messages::EMBEDDED,
     messages::REDIS,
+    inboxes::EMBEDDED,
+    inboxes::REDIS,
     topics::TOPICS,
     presence::PRESENCE,
     rooms::ROOMS,

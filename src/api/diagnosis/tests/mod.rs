@@ -1,5 +1,6 @@
 //! Findings and headlines for given states of a cluster.
 
+mod claims;
 mod restarts;
 
 use serde::de::DeserializeOwned;
@@ -132,7 +133,7 @@ impl Facts {
 
     fn diagnosis(mut self) -> Diagnosis {
         self.drop_unconfirmed_claims();
-        Diagnosis::of_facts(self)
+        Diagnosis::of(&self)
     }
 
     /// Headline, and the titles of the findings.

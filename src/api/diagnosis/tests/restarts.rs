@@ -54,7 +54,7 @@ async fn titles(facts_at: impl Fn(u64) -> Facts + Sync) -> Vec<String> {
             began: Instant::now(),
             offset_ms: AtomicU64::new(start_ms),
         };
-        let findings = Diagnosis::of(&source).await.findings;
+        let findings = Diagnosis::of(&Facts::read(&source).await).findings;
         titles.extend(findings.into_iter().map(|finding| finding.title));
     }
     titles.into_iter().collect()

@@ -4,6 +4,7 @@ mod next_step;
 mod record;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
@@ -15,7 +16,7 @@ use switchboard_wire::http::{
 use super::clients::{CLIENTS_REFUSED, LatestRefusal};
 use super::facts::{Facts, silence_ms};
 use super::finding::{Finding, NO_WRITES, Subject};
-use super::phrases::listed;
+use super::phrases::{listed, processes};
 use super::source::{ReadError, Source, read, read_bytes};
 use super::{gateways, judge, nodes};
 pub use record::UserRecord;
@@ -114,17 +115,21 @@ pub(crate) struct UserFacts {
 }
 
 impl UserFacts {
-    /// Reads all facts that the key allows.
+    /// Reads all facts that the key allows, beside a `survey` of the cluster.
     ///
     /// # Errors
     /// If not even a last known state of the user can be read.
-    pub(crate) async fn read(source: &dyn Source, user: &str) -> Result<Self, ReadError> {
+    pub(crate) async fn read(
+        source: &dyn Source,
+        user: &str,
+        survey: impl Future<Output = Arc<Facts>>,
+    ) -> Result<Self, ReadError> {
         let name = utf8_percent_encode(user, NON_ALPHANUMERIC);
         let reader = Reader {
             source,
             path: format!("/v1/users/{name}"),
         };
-        let (own, cluster) = tokio::join!(reader.read(), Facts::read(source));
+        let (own, cluster) = tokio::join!(reader.read(), survey);
 
         let (user, mut diagnosis) = own?;
         diagnosis.add_cluster(&user, &cluster);
@@ -276,7 +281,7 @@ impl UserDiagnosis {
 
     fn add_former_server(&mut self, epoch: Option<u64>, list: ServerList) {
         if !list.applications.is_empty() && !list.unknown.is_empty() {
-            let names = listed(list.unknown.iter().map(String::as_str));
+            let names = processes(list.unknown.iter().map(String::as_str));
             self.unknown
                 .push(format!("there is no report about servers from {names}"));
         }

@@ -5,6 +5,7 @@ use switchboard_wire::http::{Server, ServerEndCause, ServerState};
 use super::{GatewayOnPath, GatewayState, UserDiagnosis, is_lockout};
 use crate::diagnosis::clients::{CLIENTS_REFUSED, LatestRefusal};
 use crate::diagnosis::finding::{Finding, Subject};
+use crate::diagnosis::phrases::quoted;
 
 const BANNED: &str = "The user is banned, so every new connection is refused. \
     `switchboard bans remove` lifts the ban.";
@@ -60,6 +61,7 @@ fn of_online(diagnosis: &UserDiagnosis) -> String {
     if !diagnosis.unknown.is_empty() {
         UNCONFIRMED.to_owned()
     } else if let Some(topic) = topics.iter().find(|topic| topic.contains('*')) {
+        let topic = quoted(topic);
         format!(
             "The topic {topic} is no pattern: it gets only pushes to exactly this name. \
              Subscribe to each topic by its name."
@@ -72,7 +74,7 @@ fn of_online(diagnosis: &UserDiagnosis) -> String {
 }
 
 fn of_gateway(gateway: &GatewayOnPath) -> Option<String> {
-    let name = &gateway.name;
+    let name = quoted(&gateway.name);
     match gateway.state {
         GatewayState::Serving | GatewayState::Draining => None,
         GatewayState::Silent | GatewayState::Gone => Some(format!(
@@ -110,7 +112,7 @@ fn of_server(server: &Server) -> Option<String> {
              shows the result of a push for each connection."
         }
     };
-    Some(format!("The server {} {fault}", server.name))
+    Some(format!("The server {} {fault}", quoted(&server.name)))
 }
 
 fn of_offline(diagnosis: &UserDiagnosis, refusal: Option<&LatestRefusal>) -> String {

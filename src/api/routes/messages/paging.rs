@@ -20,6 +20,10 @@ pub(super) enum Start {
     Since(Position),
     /// Oldest of this many newest messages, at least 1.
     Last(u32),
+    /// First message of an inbox that is not confirmed.
+    Confirmed,
+    /// Newest messages before the one at a position, and at most this many.
+    Before(Position, Option<u32>),
     /// End of the stream.
     Now,
 }
@@ -36,7 +40,7 @@ impl Start {
 
     /// Number of messages that the start itself asks for.
     pub(super) fn count(self) -> Option<usize> {
-        if let Self::Last(count) = self {
+        if let Self::Last(count) | Self::Before(_, Some(count)) = self {
             usize::try_from(count).ok()
         } else {
             None
@@ -50,6 +54,11 @@ impl Start {
             Self::Oldest => (ReadFrom::After(0), limit),
             Self::Since(position) => (ReadFrom::After(position.offset), limit),
             Self::Last(count) => (ReadFrom::Last(count), limit),
+            Self::Confirmed => (ReadFrom::Confirmed, limit),
+            Self::Before(position, count) => (
+                ReadFrom::Before(position.offset),
+                count.map_or(limit, |count| count.min(limit)),
+            ),
             Self::Now => (ReadFrom::After(0), 0),
         };
         Read {
@@ -60,36 +69,58 @@ impl Start {
         }
     }
 
-    /// Answer for the page that [`Self::read`] got. Only a page without entries moves the position
-    /// to the head, because the store may have left later entries out of any other page.
+    /// Answer for the page that [`Self::read`] got.
     pub(super) fn answer(self, page: &Page) -> MessagePage {
-        let mut reached = if let Self::Since(position) = self {
-            Some(position)
-        } else {
-            None
+        let mut answer = match self {
+            Self::Before(position, _) => backwards(page, position),
+            Self::Since(position) => forwards(page, Some(position)),
+            Self::Confirmed => forwards(page, Some(page.confirmed().position)),
+            Self::Oldest | Self::Last(_) | Self::Now => forwards(page, None),
         };
+
         // Each entry names the one before it, so a break in this chain is a gap.
-        let mut is_chain = true;
-        for Entry { link, .. } in &page.entries {
-            is_chain &= reached.is_none_or(|reached| reached == link.previous());
-            reached = Some(link.position);
+        let is_linked = |pair: &[Entry]| pair[0].link.position == pair[1].link.previous();
+        answer.recovered &= page.entries.windows(2).all(is_linked);
+
+        for entry in page.entries.iter().filter(|entry| !entry.is_deleted()) {
+            match body_of(entry) {
+                Some(message) => answer.messages.push(message),
+                None => answer.recovered = false,
+            }
         }
-
-        let position = page
-            .entries
-            .last()
-            .map_or(page.head, |last| last.link.position);
-        is_chain &= reached.is_none_or(|reached| reached == position);
-
-        let messages: Vec<_> = page.entries.iter().filter_map(body_of).collect();
-        let recovered = is_chain && messages.len() == page.entries.len();
-        let mut answer = MessagePage::default();
-        answer.messages = messages;
-        answer.position = position.to_string();
-        answer.more = position != page.head;
-        answer.recovered = recovered;
         answer
     }
+}
+
+/// Bounds of a page that follows a position. Only a page without entries moves the position to the
+/// head, because the store may have left later entries out of any other page.
+fn forwards(page: &Page, since: Option<Position>) -> MessagePage {
+    let start = page
+        .entries
+        .first()
+        .map_or(page.head, |first| first.link.previous());
+    let end = page
+        .entries
+        .last()
+        .map_or(page.head, |last| last.link.position);
+
+    let mut answer = MessagePage::default();
+    answer.position = end.to_string();
+    answer.more = end != page.head;
+    answer.recovered = since.is_none_or(|since| since == start);
+    answer
+}
+
+/// Bounds of a page that precedes the message at a position.
+fn backwards(page: &Page, before: Position) -> MessagePage {
+    let first = page.entries.first().map(|first| first.link);
+    let is_adjacent = |last: &Entry| last.link.position.offset + 1 == before.offset;
+
+    let mut answer = MessagePage::default();
+    answer.position = first.map_or(before, |first| first.position).to_string();
+    answer.more = first.is_some_and(|first| first.previous() != page.oldest);
+    answer.recovered = page.entries.last().is_none_or(is_adjacent);
+    answer
 }
 
 /// Message of an entry; `None` if the entry is damaged or of a later release.
@@ -172,9 +203,8 @@ mod tests {
                 .map(|offset| entry(*offset, &offset.to_string()))
                 .collect();
             let page = start.answer(&Page {
-                oldest: at(0),
-                head: at(head),
                 entries,
+                ..Page::empty(at(0), at(head))
             });
             seen.extend((!page.recovered).then(|| String::from("gap")));
             seen.extend(
@@ -227,9 +257,8 @@ mod tests {
             entry(6, "{"),
         ] {
             let page = Page {
-                oldest: at(4),
-                head: at(7),
                 entries: vec![entry(5, "5"), unreadable],
+                ..Page::empty(at(4), at(7))
             };
             let MessagePage {
                 messages,

@@ -156,11 +156,7 @@ async fn of_nodes(api: &Api) -> Option<Vec<Report<ServerList>>> {
 }
 
 async fn of_carrier(api: &Api, live: &SessionLoad) -> Option<CarrierReport> {
-    let within = api.limits.gateway_timeout;
-    let asked = api
-        .backend
-        .ask_gateway(live.epoch, &live.session, GatewayAsk::Streams, within);
-    match asked.await? {
+    match reports::of_gateway(api, live, GatewayAsk::Streams).await? {
         GatewayAnswer::Streams(report) => Some(report),
         _ => None,
     }

@@ -15,7 +15,7 @@ use super::facts::Facts;
 use super::groups::{Group, WithStream};
 use super::lockouts::Lockout;
 use super::phrases::{self, last, of_group};
-use crate::diagnosis::phrases::{counted, listed};
+use crate::diagnosis::phrases::{counted, listed, quoted};
 
 /// Time for which a failed server is a finding although others serve, in ms.
 const FAILURE_MS: u64 = 60_000;
@@ -237,7 +237,7 @@ fn failures(
         title: format!("{subject} in {}", last(ends.last()?.body.age_ms)),
         text: format!(
             "The latest was {}. {lost} ended. {outlook}",
-            latest.body.name
+            quoted(&latest.body.name)
         ),
         remedy: latest.body.advice.clone(),
         ..finding(kind, level, Some(group))

@@ -10,10 +10,13 @@ use switchboard_wire::stream_report::StreamReport;
 
 use super::facts::Facts;
 use super::groups::Group;
-use crate::diagnosis::phrases::{counted, listed};
+use crate::diagnosis::phrases::{counted, inert, listed, processes};
 
 /// Age up to which the caller of a refusal counts as still trying, in ms: several of its attempts.
 const CURRENT_MS: u64 = 15_000;
+
+/// Attempts from which a caller without a known key counts as a server. Libraries retry at once.
+const STRANGER_ATTEMPTS_MIN: u64 = 3;
 
 /// Current refusals of one group with one cause.
 pub(super) struct Lockout<'f> {
@@ -54,8 +57,8 @@ impl<'f> Lockout<'f> {
              offline and get no pushes, although their sockets may be open.",
             counted(self.attempts(), "attempt"),
             listed(hosts),
-            listed(refusals().map(|one| &*one.process)),
-            self.refusals[0].message,
+            processes(refusals().map(|one| &*one.process)),
+            inert(&self.refusals[0].message),
         )
     }
 
@@ -113,7 +116,8 @@ impl<'f> Lockout<'f> {
 fn locks_out(facts: &Facts, refusal: &RefusedStream) -> bool {
     match refusal.cause {
         _ if refusal.age_ms > CURRENT_MS => false,
-        StreamRefusalCause::Key | StreamRefusalCause::Role | StreamRefusalCause::App => true,
+        StreamRefusalCause::Key => refusal.key.is_some() || refusal.count >= STRANGER_ATTEMPTS_MIN,
+        StreamRefusalCause::Role | StreamRefusalCause::App => true,
         _ => refusal.lasting_ms >= millis(REFUSAL_PAUSE_MAX) && !has_stream(facts, refusal),
     }
 }

@@ -1,7 +1,7 @@
 //! Parts of the sentences in findings about servers.
 
 use super::groups::{Group, UNNAMED};
-use crate::diagnosis::phrases::counted;
+use crate::diagnosis::phrases::{counted, quoted};
 
 /// Time up to now, rounded up, such as `the last 2 minutes`.
 pub(super) fn last(ms: u64) -> String {
@@ -15,10 +15,10 @@ pub(super) fn last(ms: u64) -> String {
 pub(super) fn of_group(group: &Group<'_>) -> String {
     let name = match &*group.name {
         UNNAMED => String::new(),
-        name => format!(" of {name}"),
+        name => format!(" of {}", quoted(name)),
     };
     match &group.app {
-        Some(app) => format!("{name} in the app {app}"),
+        Some(app) => format!("{name} in the app {}", quoted(app)),
         None => name,
     }
 }

@@ -180,6 +180,17 @@ fn a_revoked_key_is_one_finding_until_the_servers_return() {
 }
 
 #[test]
+fn a_stray_request_without_a_key_is_no_lockout() {
+    for (count, verdict) in [(1, ""), (3, "refused Bad")] {
+        let mut facts = Facts::of_two_carriers();
+        let refusal = facts.refusal(StreamRefusalCause::Key, 1);
+        refusal.key = None;
+        refusal.count = count;
+        assert_eq!(facts.verdict(), verdict);
+    }
+}
+
+#[test]
 fn drained_carriers_are_bad_only_for_a_server_without_a_stream() {
     let mut facts = Facts::of_two_carriers();
     facts.drained.insert("gw-1".into());

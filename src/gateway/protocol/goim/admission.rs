@@ -13,6 +13,7 @@ use switchboard_wire::goim::{CLIENTS_TOPIC, user_of_key, user_of_mid};
 use super::Goim;
 use super::accepts::{Accepts, TooManyOperations};
 use super::identity::{Identity, IdentityError};
+use crate::admission::handshake::ip_of;
 use crate::connection::client_kind::ClientKind;
 use crate::connection::handle::{ClientInfo, Handle};
 use crate::connection::heartbeat::Liveness;
@@ -106,7 +107,7 @@ pub(super) async fn admit(
     let granted = service
         .ask_for(&claimed, attributes, read_grant)
         .await
-        .inspect_err(|denied| driver.metrics().not_admitted(denied.reason))?;
+        .inspect_err(|denied| driver.metrics().not_admitted(denied.reason, ip_of(remote)))?;
     let GoimGrant {
         identity,
         grant,

@@ -12,7 +12,7 @@ use switchboard_deadline::Deadline;
 
 use super::text_as_binary::TextAsBinary;
 use super::{GOIM_PATH, Goim, client};
-use crate::admission::handshake::{client_address, handshake_key, switching_protocols};
+use crate::admission::handshake::{client_address, client_ip, handshake_key, switching_protocols};
 use crate::admission::refusal::Refusal;
 use crate::driver::{Arrival, Driver};
 use crate::transport::read_throttle::ReadThrottle;
@@ -60,7 +60,7 @@ fn admit(
 ) -> Result<(Box<Arrival<RequestAttributes>>, Response<Body>), Refusal> {
     let headers = request.headers();
     let key = handshake_key(headers)?;
-    driver.admission.check_origin(headers)?;
+    driver.admission.check_origin(headers, client_ip(request))?;
     if !driver.peers.settings.asks_who_clients_are() {
         driver.admission.check_anonymous(headers)?;
     }

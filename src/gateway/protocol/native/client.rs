@@ -110,7 +110,8 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         let authenticated =
             credentials::authenticate(authenticator, connect, attributes.as_deref()).await;
         let mut connect = authenticated.map_err(|denied| {
-            DisconnectCause::Closed(credentials::rejection(driver.metrics(), &denied))
+            let remote = newcomer.remote.as_ref();
+            DisconnectCause::Closed(credentials::rejection(driver.metrics(), &denied, remote))
         })?;
         let who = identify(&connect, newcomer.remote.take()).map_err(DisconnectCause::Closed)?;
 
@@ -290,6 +291,13 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             None => {}
             Some(Ok(ClientRequest::Pong)) => connection.handle.ponged(),
             Some(Ok(ClientRequest::Ack(ack))) => connection.handle.acked(&ack),
+            Some(Ok(ClientRequest::Confirm(position, ack))) => {
+                let streams = &self.native.driver.peers.streams;
+                streams.confirm(&connection.handle, position);
+                if let Some(ack) = ack {
+                    connection.handle.acked(&ack);
+                }
+            }
             // The other frames are rarer, so their large future is boxed.
             Some(request) => {
                 if let Ok(ClientRequest::Topics(request)) = &request
@@ -485,7 +493,7 @@ impl NativeClient<'_> {
         let mut frames = T::frames();
 
         let answer = match request {
-            ClientRequest::Pong | ClientRequest::Ack(..) => None,
+            ClientRequest::Pong | ClientRequest::Ack(..) | ClientRequest::Confirm(..) => None,
             ClientRequest::Answer(answer) => Some(*answer),
             ClientRequest::Topics(request) => {
                 let ended = (T::READS_LABELS && !request.begins).then(|| request.topics.clone());

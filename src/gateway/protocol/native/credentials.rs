@@ -1,6 +1,8 @@
 //! Authentication of clients: tokens in the upgrade request or a `connect` frame, and their
 //! renewal.
 
+use std::sync::Arc;
+
 use axum::http::{HeaderMap, header};
 use serde_json::value::RawValue;
 use switchboard_directory::limits::DEFAULT_APP;
@@ -13,6 +15,7 @@ use super::json_frames::{self, ConnectRequest};
 use super::requests::RefreshRequest;
 use super::{Native, follow, presence_data, subscribe};
 use crate::admission::authenticator::{Authenticator, is_revoked};
+use crate::admission::handshake::ip_of;
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::Handle;
 use crate::connection::outbox::ConnectionGrant;
@@ -138,8 +141,12 @@ fn for_connection(grant: Grant) -> Result<Grant, AdmissionError> {
 }
 
 /// Close reason for a client that was rejected after its upgrade.
-pub(super) fn rejection(metrics: &GatewayMetrics, denied: &AdmissionError) -> CloseReason {
-    metrics.not_admitted(denied.reason);
+pub(super) fn rejection(
+    metrics: &GatewayMetrics,
+    denied: &AdmissionError,
+    remote: Option<&Arc<str>>,
+) -> CloseReason {
+    metrics.not_admitted(denied.reason, ip_of(remote));
     let code = if denied.kind == AdmissionErrorKind::Temporary {
         CloseCode::Overloaded
     } else {

@@ -16,6 +16,7 @@ use super::json_frames::ConnectRequest;
 use super::opening::{self, UpgradeQuery};
 use super::recovery_request::RecoveryRequest;
 use super::{Native, client, posts};
+use crate::admission::handshake::client_ip;
 use crate::admission::refusal::Refusal;
 use crate::connection::handle::Handle;
 use crate::transport::labels::StreamKey;
@@ -75,7 +76,11 @@ fn is_on(value: &str) -> bool {
 
 /// Answers any request to [`PATH`].
 pub(super) async fn answer(native: &Arc<Native>, request: Request) -> Response<Body> {
-    if let Err(refusal) = native.driver.admission.check_page(request.headers()) {
+    if let Err(refusal) = native
+        .driver
+        .admission
+        .check_page(request.headers(), client_ip(&request))
+    {
         if request.method() == Method::GET {
             native.driver.metrics().turned_away(refusal.result);
         }
@@ -203,7 +208,7 @@ async fn admit(
 
     // Without posts, no `connect` frame can follow.
     if connect.is_identified() || !posts {
-        opening::authenticate(native, &mut arrival.request).await?;
+        opening::authenticate(native, &mut arrival).await?;
     }
 
     let mailbox = posts.then(|| driver.peers.mailboxes.open());

@@ -62,7 +62,9 @@ pub(super) async fn introduce(
                     refresh.id.as_deref(),
                     "send a connect frame first; it can contain the token",
                 ),
-                ClientRequest::Pong | ClientRequest::Ack(..) => continue,
+                ClientRequest::Pong | ClientRequest::Ack(..) | ClientRequest::Confirm(..) => {
+                    continue;
+                }
             },
         };
 

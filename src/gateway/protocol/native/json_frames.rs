@@ -13,6 +13,7 @@ use switchboard_wire::client::{
     ClientFrame, RawValueEq, ResumeFrom, ServerFrame, call_frame, push_frame,
 };
 use switchboard_wire::close;
+use switchboard_wire::stored::{NotAPosition, Position};
 use switchboard_wire::trace::Trace;
 
 use super::recovery_request::RecoveryRequest;
@@ -166,6 +167,8 @@ pub(super) enum ClientRequest {
     Pong,
     /// Acknowledges all pushes up to a `seq`. May carry a reply to the last one.
     Ack(Acknowledgement),
+    /// Confirms the inbox up to a position. The same frame may acknowledge pushes.
+    Confirm(Position, Option<Acknowledgement>),
     /// Replaces the token.
     Refresh(Box<RefreshRequest>),
     /// The frame is invalid; this is the answer.
@@ -191,34 +194,21 @@ pub(super) fn read(text: &str) -> ClientRequest {
     };
 
     let refuse = |code, why: String| ClientRequest::Answer(Box::new(error(frame.id, code, why)));
-    match (frame.kind.as_ref(), frame.seq) {
-        ("pong", _) => ClientRequest::Pong,
-        ("ack", Some(seq)) => {
-            let reply = frame.data.map(|data| data.get().into());
-            ClientRequest::Ack(Acknowledgement {
-                seq,
-                reply,
-                errors: value_of(frame.errors),
-            })
-        }
-        ("ack", None) => {
-            let why = "an ack names the \"seq\" up to which everything was received";
-            refuse("bad_request", format!("{why}{}", field_hint(text, "seq")))
-        }
-        ("connect", _) => refuse(
+    match frame.kind.as_ref() {
+        "pong" => ClientRequest::Pong,
+        "ack" => ack(&frame, text).unwrap_or_else(|why| refuse("bad_request", why)),
+        "connect" => refuse(
             "bad_request",
             String::from("the client has been identified already"),
         ),
-        ("subscribe" | "unsubscribe", _) if frame.topics.as_ref().is_none_or(Vec::is_empty) => {
-            refuse(
-                "bad_request",
-                format!(
-                    "the frame names no \"topics\"{}",
-                    field_hint(text, "topics")
-                ),
-            )
-        }
-        (kind @ ("subscribe" | "unsubscribe"), _) => ClientRequest::Topics(SubscriptionRequest {
+        "subscribe" | "unsubscribe" if frame.topics.as_ref().is_none_or(Vec::is_empty) => refuse(
+            "bad_request",
+            format!(
+                "the frame names no \"topics\"{}",
+                field_hint(text, "topics")
+            ),
+        ),
+        kind @ ("subscribe" | "unsubscribe") => ClientRequest::Topics(SubscriptionRequest {
             recovery: Box::new(RecoveryRequest::of_frame(&frame)),
             id: frame.id.map(|id| RawValueEq::from(id.to_owned())),
             begins: kind == "subscribe",
@@ -226,16 +216,16 @@ pub(super) fn read(text: &str) -> ClientRequest {
             presence: frame.presence,
             token: frame.token,
         }),
-        (kind @ ("follow" | "unfollow"), _) => ClientRequest::Follow(FollowRequest {
+        kind @ ("follow" | "unfollow") => ClientRequest::Follow(FollowRequest {
             id: frame.id.map(|id| RawValueEq::from(id.to_owned())),
             users: frame.users.unwrap_or_default(),
             begins: kind == "follow",
         }),
-        ("refresh", _) => ClientRequest::Refresh(Box::new(RefreshRequest {
+        "refresh" => ClientRequest::Refresh(Box::new(RefreshRequest {
             id: frame.id.map(RawValue::to_owned),
             token: frame.token,
         })),
-        ("send", _) => match frame
+        "send" => match frame
             .event
             .map(|event| serde_json::from_str(event.get()))
             .transpose()
@@ -254,15 +244,15 @@ pub(super) fn read(text: &str) -> ClientRequest {
                 String::from("the \"event\" of a send frame is a text"),
             ),
         },
-        ("publish", _) => match PublishRequest::read(text) {
+        "publish" => match PublishRequest::read(text) {
             Ok(request) => ClientRequest::Publish(Box::new(request)),
             Err(why) => refuse("bad_request", why),
         },
-        ("status", _) => ClientRequest::Status(StatusRequest {
+        "status" => ClientRequest::Status(StatusRequest {
             id: frame.id.map(|id| RawValueEq::from(id.to_owned())),
             status: frame.data.map(|data| data.get().into()),
         }),
-        (kind, _) => {
+        kind => {
             let kind: String = kind.chars().take(64).collect();
             refuse(
                 "bad_request",
@@ -273,6 +263,29 @@ pub(super) fn read(text: &str) -> ClientRequest {
             )
         }
     }
+}
+
+/// Reads an `ack` frame. The error names the wrong field.
+fn ack(frame: &ClientFrame<'_>, text: &str) -> Result<ClientRequest, String> {
+    let of_pushes = frame.seq.map(|seq| Acknowledgement {
+        seq,
+        reply: frame.data.map(|data| data.get().into()),
+        errors: value_of(frame.errors),
+    });
+
+    if frame.inbox.is_some() {
+        let text: Option<String> = value_of(frame.inbox);
+        let position = text
+            .ok_or(NotAPosition)
+            .and_then(|text| Position::of_message(&text));
+        let position = position.map_err(|why| format!("\"inbox\" is {why}"))?;
+        return Ok(ClientRequest::Confirm(position, of_pushes));
+    }
+
+    let why =
+        "an ack names the \"seq\" up to which everything was received, or a position as \"inbox\"";
+    let missing = || format!("{why}{}", field_hint(text, "seq"));
+    of_pushes.map(ClientRequest::Ack).ok_or_else(missing)
 }
 
 /// Trace context of a `send` frame.

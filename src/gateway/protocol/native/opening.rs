@@ -1,5 +1,7 @@
 //! Checks of the request that opens a socket, for WebSockets and event streams alike.
 
+use std::net::IpAddr;
+
 use axum::extract::{Query, Request};
 use axum::http::{StatusCode, Uri, header};
 use switchboard_deadline::Deadline;
@@ -13,7 +15,7 @@ use super::Native;
 use super::credentials::{self, bearer};
 use super::json_frames::{ConnectOptions, ConnectRequest};
 use super::subscribe::bad_topic;
-use crate::admission::handshake::client_address;
+use crate::admission::handshake::{client_address, ip_of};
 use crate::admission::refusal::Refusal;
 use crate::driver::Arrival;
 use crate::metrics::GatewayMetrics;
@@ -43,20 +45,21 @@ pub(super) fn admit(
     } = native;
     let headers = request.headers();
     let (address, remote) = client_address(request);
+    let refuse = |error: TokenError| unauthorized(driver.metrics(), error, Some(address));
 
     if !driver.peers.settings.asks_who_clients_are() && query.token.is_none() {
         if headers.contains_key(header::AUTHORIZATION) {
-            return Err(unauthorized(driver.metrics(), TokenError::NotConfigured));
+            return Err(refuse(TokenError::NotConfigured));
         }
         driver.admission.check_anonymous(headers)?;
     }
     if let Some(token) = &query.token
         && !authenticator.may_check(token)
     {
-        return Err(unauthorized(driver.metrics(), TokenError::NotConfigured));
+        return Err(refuse(TokenError::NotConfigured));
     }
     if authenticator.needs_tokens && query.user.is_some() && query.token.is_none() {
-        return Err(unauthorized(driver.metrics(), TokenError::Missing));
+        return Err(refuse(TokenError::Missing));
     }
 
     if query.user.as_deref().is_some_and(|user| !is_user(user)) {
@@ -112,20 +115,24 @@ pub(super) fn admit(
 /// Checks the credentials that came with the request.
 pub(super) async fn authenticate(
     native: &Native,
-    request: &mut OpeningRequest,
+    arrival: &mut Arrival<OpeningRequest>,
 ) -> Result<(), Refusal> {
     let OpeningRequest {
         attributes,
         connect,
-    } = request;
+    } = &mut arrival.request;
     let checked = credentials::authenticate(
         &native.authenticator,
         std::mem::take(connect),
         attributes.as_deref(),
     );
-    *connect = checked
-        .await
-        .map_err(|denied| unauthorized(native.driver.metrics(), denied))?;
+    *connect = checked.await.map_err(|denied| {
+        unauthorized(
+            native.driver.metrics(),
+            denied,
+            ip_of(arrival.remote.as_ref()),
+        )
+    })?;
 
     if connect.is_identified() {
         Ok(())
@@ -226,9 +233,13 @@ impl UpgradeQuery {
 }
 
 /// Refusal of a client whose credentials were rejected.
-fn unauthorized(metrics: &GatewayMetrics, denied: impl Into<AdmissionError>) -> Refusal {
+fn unauthorized(
+    metrics: &GatewayMetrics,
+    denied: impl Into<AdmissionError>,
+    from: Option<IpAddr>,
+) -> Refusal {
     let denied: AdmissionError = denied.into();
-    metrics.not_admitted(denied.reason);
+    metrics.not_admitted(denied.reason, from);
 
     let why = denied.to_string();
     match denied.kind {

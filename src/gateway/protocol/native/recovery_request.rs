@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use switchboard_directory::scope;
 use switchboard_wire::client::ClientFrame;
+use switchboard_wire::inbox::is_confirmed;
 use switchboard_wire::stored::Position;
 
 use crate::recovery::cursors::Start;
@@ -17,6 +18,8 @@ pub(crate) struct RecoveryRequest {
     pub(crate) recover: Option<bool>,
     /// Position in the inbox; the inner `None` stands for text that is no position.
     pub(crate) inbox_since: Option<Option<Position>>,
+    /// Whether the inbox begins at its confirmed position, unless the client has one of its own.
+    pub(crate) is_inbox_from_confirmed: bool,
     pub(crate) inbox_last: Option<u32>,
     /// Positions in topics, by their names as the client has them. The empty name stands for all.
     pub(crate) since: BTreeMap<String, Option<Position>>,
@@ -39,6 +42,7 @@ impl RecoveryRequest {
         match name {
             "recover" => self.recover = Some(is_true(value)),
             "returning" => self.returning = Some(is_true(value)),
+            "inbox_since" if is_confirmed(value) => self.is_inbox_from_confirmed = true,
             "inbox_since" => self.inbox_since = Some(value.parse().ok()),
             "inbox_last" => self.inbox_last = count(value),
             "last" => self.last = count(value),
@@ -82,9 +86,13 @@ impl RecoveryRequest {
     /// Adds the wishes of a URL to those of a frame, which take precedence.
     pub(crate) fn with(self, mut query: Self) -> Self {
         query.since.extend(self.since);
+        if self.is_inbox_from_confirmed {
+            query.inbox_since = None;
+        }
         Self {
             recover: self.recover.or(query.recover),
             inbox_since: self.inbox_since.or(query.inbox_since),
+            is_inbox_from_confirmed: self.is_inbox_from_confirmed || query.is_inbox_from_confirmed,
             inbox_last: self.inbox_last.or(query.inbox_last),
             since: query.since,
             last: self.last.or(query.last),
@@ -100,8 +108,9 @@ impl RecoveryRequest {
             .values()
             .chain(&self.inbox_since)
             .any(Option::is_some);
+        let has_count = self.last.or(self.inbox_last).is_some();
         self.recover
-            .unwrap_or(has_position || self.last.or(self.inbox_last).is_some())
+            .unwrap_or(has_position || has_count || self.is_inbox_from_confirmed)
     }
 
     /// Drops the positions of topics that the client has asked for and does not get. `granted` has
@@ -127,6 +136,9 @@ impl RecoveryRequest {
     }
 
     pub(crate) fn start_of_inbox(&self) -> Start {
+        if self.is_inbox_from_confirmed && self.inbox_since.flatten().is_none() {
+            return Start::Confirmed;
+        }
         start(self.inbox_since, self.inbox_last)
     }
 

@@ -19,7 +19,7 @@ use super::client;
 use super::credentials::has_bearer;
 use super::opening::{self, OpeningRequest, UpgradeQuery};
 use super::{Native, answers, event_source};
-use crate::admission::handshake::{client_address, handshake_key, protocols, switching_protocols};
+use crate::admission::handshake::{client_ip, handshake_key, protocols, switching_protocols};
 use crate::admission::health;
 use crate::admission::refusal::Refusal;
 use crate::driver::Arrival;
@@ -146,7 +146,7 @@ async fn upgrade(State(state): State<Arc<UpgradeState>>, mut request: Request) -
     // Credentials in the request are checked now, while a refusal can still have an HTTP status.
     let admitted = match admit(&state, &request) {
         Ok((mut arrival, accept)) if arrival.request.connect.is_identified() => {
-            opening::authenticate(&state.native, &mut arrival.request)
+            opening::authenticate(&state.native, &mut arrival)
                 .await
                 .map(|()| (arrival, accept))
         }
@@ -189,10 +189,14 @@ fn admit(
 ) -> Result<(Box<Arrival<OpeningRequest>>, Response<Body>), Refusal> {
     let headers = request.headers();
     let key = handshake_key(headers)?;
-    state.native.driver.admission.check_origin(headers)?;
+    state
+        .native
+        .driver
+        .admission
+        .check_origin(headers, client_ip(request))?;
 
     let offered = protocols(headers);
-    check_protocols(state, headers, &offered, client_address(request).0)?;
+    check_protocols(state, headers, &offered, client_ip(request))?;
 
     let arrival = opening::admit(&state.native, request, UpgradeQuery::of(request, &offered)?)?;
     let subprotocol = offered.contains(&SUBPROTOCOL).then_some(SUBPROTOCOL);

@@ -114,7 +114,7 @@ async fn admit(
 
     driver
         .admission
-        .check_origin(headers)
+        .check_origin(headers, address)
         .map_err(|refusal| reject(Close::Unauthorized, refusal.result))?;
 
     driver.admission.await_lease().await;
@@ -130,7 +130,7 @@ async fn admit(
         Some(_) => reject(Close::DisabledApp, "forbidden"),
         None => reject(Close::UnknownApp, "unauthorized"),
     };
-    driver.metrics().refused("app");
+    driver.metrics().refused("app", Some(address));
     Err(rejection)
 }
 

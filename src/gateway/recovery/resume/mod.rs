@@ -170,7 +170,7 @@ pub(crate) async fn find_resumable(
 async fn has_room_beside(replica: &Replica, user: &str, policy: Policy) -> bool {
     match policy {
         Policy::Multi { max, .. } => replica
-            .count_of(user)
+            .find_count(user)
             .await
             .is_ok_and(|count| count < usize::try_from(max).unwrap_or(usize::MAX)),
         Policy::NewestWins { .. } => true,

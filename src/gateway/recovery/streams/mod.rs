@@ -1,9 +1,11 @@
 //! Stored messages for the clients of this gateway: the places at which their streams begin, and
 //! the answers to the checks of their cursors.
 //!
+//! - `confirmations`: confirmations of inboxes, which all clients send together
 //! - `reads`: requests to the store, which the clients of a topic share
 //! - `segment`: a part of a stream, encoded for clients
 
+mod confirmations;
 mod reads;
 mod segment;
 
@@ -28,7 +30,8 @@ use crate::recovery::cursors::{
 };
 use crate::replica::Replica;
 use crate::table::ConnectionTable;
-use reads::{NoAnswer, Reads};
+use confirmations::Confirmations;
+use reads::{Bounds, NoAnswer, Reads};
 use segment::RecoveredMessage;
 
 /// Longest delay of a `welcome` or a subscription for the start of a stream. After it, the stream
@@ -47,6 +50,7 @@ pub(crate) struct StoredStreams {
     replica: Arc<Replica>,
     table: Arc<ConnectionTable>,
     reads: Reads,
+    confirmations: Confirmations,
 }
 
 impl StoredStreams {
@@ -59,7 +63,15 @@ impl StoredStreams {
         Self {
             replica,
             table,
+            confirmations: Confirmations::new(Arc::clone(&store), metrics.clone()),
             reads: Reads::new(store, metrics),
+        }
+    }
+
+    /// Confirms the inbox of a client up to a position, if a rule covers it.
+    pub(crate) fn confirm(&self, handle: &Handle, position: Position) {
+        if let Some(stream) = self.replica.stream(StreamKind::Inbox, &handle.client.user) {
+            self.confirmations.add(stream, position);
         }
     }
 
@@ -114,6 +126,10 @@ impl StoredStreams {
     async fn place(&self, stream: Option<Stream>, start: Start, deadline: Deadline) -> CursorPlace {
         let last = match start {
             Start::Since(position) => return CursorPlace::At(position),
+            Start::Confirmed => {
+                let bounds = self.first_bounds(stream, 0, deadline).await;
+                return bounds.map_or(CursorPlace::Confirmed, |it| CursorPlace::At(it.confirmed));
+            }
             Start::Invalid => {
                 return CursorPlace::Unknown {
                     reason: GapReason::InvalidPosition,
@@ -134,12 +150,21 @@ impl StoredStreams {
             reason: GapReason::NoPosition,
             last,
         };
-        let Some(stream) = stream else { return unknown };
+        let bounds = self.first_bounds(stream, last, deadline).await;
+        bounds.map_or(unknown, |bounds| CursorPlace::At(bounds.start))
+    }
 
-        match deadline.limit(self.reads.bounds(&stream, last)).await {
-            Ok(Ok(bounds)) => CursorPlace::At(bounds.start),
-            _ => unknown,
-        }
+    async fn first_bounds(
+        &self,
+        stream: Option<Stream>,
+        last: u32,
+        deadline: Deadline,
+    ) -> Option<Bounds> {
+        deadline
+            .limit(self.reads.bounds(&stream?, last))
+            .await
+            .ok()?
+            .ok()
     }
 
     /// Whether a client has the stream with this name. Its rights were checked when it subscribed.
@@ -186,6 +211,10 @@ impl StoredStreams {
 
         let position = match check.place {
             CursorPlace::At(position) => position,
+            CursorPlace::Confirmed => {
+                let bounds = self.reads.bounds(&stream, 0).await?;
+                return Ok(CheckResult::Confirmed(bounds.confirmed));
+            }
             CursorPlace::Unknown { last, .. } => {
                 return Ok(CheckResult::Gap(
                     self.reads.bounds(&stream, last).await?.start,

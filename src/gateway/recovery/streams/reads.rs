@@ -56,6 +56,7 @@ pub(super) struct Bounds {
     /// Position before the newest messages that were asked for.
     pub(super) start: Position,
     pub(super) head: Position,
+    pub(super) confirmed: Position,
 }
 
 /// Result of a read for several clients. A failed read drops its sender.
@@ -101,9 +102,16 @@ struct BoundsReads {
 
 #[derive(Debug, Default)]
 struct Segments {
-    reading: HashMap<Arc<str>, SharedRead<Arc<Segment>>, Hashing>,
+    reading: HashMap<Arc<str>, SegmentRead, Hashing>,
     by_stream: HashMap<Arc<str>, Vec<Arc<Segment>>, Hashing>,
     bytes: usize,
+}
+
+#[derive(Debug)]
+struct SegmentRead {
+    result: SharedRead<Arc<Segment>>,
+    /// [`Page::deletions`] of bounds that have arrived during the read.
+    deletions: Option<u32>,
 }
 
 impl Reads {
@@ -201,12 +209,16 @@ impl Reads {
                         answer,
                     ));
                     is_own = true;
-                    answered.shared()
+                    SegmentRead {
+                        result: answered.shared(),
+                        deletions: None,
+                    }
                 };
                 segments
                     .reading
                     .entry(Arc::clone(&stream.key))
                     .or_insert_with(begin)
+                    .result
                     .clone()
             };
 
@@ -261,14 +273,13 @@ impl SharedState {
             count_max: key.last.min(1),
             bytes_max: 0,
         };
-        let Some(Page {
-            oldest,
-            head,
-            entries,
-        }) = self.read(read, &mut answer).await
-        else {
+        let Some(page) = self.read(read, &mut answer).await else {
             return;
         };
+        let Page { oldest, head, .. } = page;
+        self.segments
+            .lock()
+            .note_deletions(&key.stream, page.deletions);
 
         if let Some(latest) = self.bounds.lock().recent.get_mut(&key)
             && latest.began == began
@@ -276,12 +287,16 @@ impl SharedState {
             latest.head = Some(head);
         }
 
-        let start = entries.first().map_or(head, |entry| entry.link.previous());
+        let start = page
+            .entries
+            .first()
+            .map_or(head, |entry| entry.link.previous());
         // All clients may have left.
         let _ = answer.send(Bounds {
             oldest,
             start,
             head,
+            confirmed: page.confirmed().position,
         });
     }
 
@@ -293,9 +308,18 @@ impl SharedState {
         mut answer: oneshot::Sender<Arc<Segment>>,
     ) {
         let key = Arc::clone(&stream.key);
-        let page = self.read(page_after(stream, after), &mut answer).await;
-        let segment = page.map(|page| Arc::new(Segment::new(after, &page, Some(&topic))));
-        let is_held = self.segments.lock().finish(&key, segment.as_ref());
+        let (segment, is_held) = loop {
+            let page = self
+                .read(page_after(stream.clone(), after), &mut answer)
+                .await;
+            let segment = page.map(|page| Arc::new(Segment::new(after, &page, Some(&topic))));
+
+            let mut segments = self.segments.lock();
+            if !segments.may_be_outdated(&key, segment.as_deref()) {
+                let is_held = segments.finish(&key, segment.as_ref());
+                break (segment, is_held);
+            }
+        };
 
         let Some(segment) = segment else { return };
         // All clients may have left.
@@ -317,6 +341,26 @@ impl BoundsReads {
 }
 
 impl Segments {
+    /// Drops the segments that may have a deleted message.
+    fn note_deletions(&mut self, key: &str, deletions: u32) {
+        if let Some(held) = self.by_stream.get_mut(key) {
+            held.retain(|segment| segment.deletions == deletions);
+        }
+        if let Some(read) = self.reading.get_mut(key) {
+            read.deletions = Some(deletions);
+        }
+    }
+
+    /// Whether a message was deleted during the read of a segment.
+    fn may_be_outdated(&mut self, key: &str, segment: Option<&Segment>) -> bool {
+        let seen = self
+            .reading
+            .get_mut(key)
+            .and_then(|read| read.deletions.take());
+        seen.zip(segment)
+            .is_some_and(|(seen, segment)| seen != segment.deletions)
+    }
+
     /// Ends the read of a stream. Returns whether its result stays in memory.
     fn finish(&mut self, key: &Arc<str>, segment: Option<&Arc<Segment>>) -> bool {
         self.reading.remove(key);

@@ -16,6 +16,8 @@ pub(super) struct RecoveredMessage {
     pub(super) tail: Arc<PushTail>,
     pub(super) devices: Vec<Arc<str>>,
     pub(super) except: Vec<ConnectionId>,
+    /// Whether only the link is left.
+    is_deleted: bool,
 }
 
 /// Retained messages after an offset, up to the size of a page.
@@ -23,6 +25,8 @@ pub(super) struct RecoveredMessage {
 pub(super) struct Segment {
     after: u64,
     head: Position,
+    /// As in [`Page::deletions`].
+    pub(super) deletions: u32,
     /// Messages in order; `None` for one that can't be decoded.
     messages: Vec<(Link, Option<RecoveredMessage>)>,
 }
@@ -37,13 +41,18 @@ impl Segment {
                 data,
                 devices,
                 except,
-            } = StoredMessage::of(entry)?;
+            } = if entry.is_deleted() {
+                StoredMessage::default()
+            } else {
+                StoredMessage::of(entry)?
+            };
             let tail = PushTail::of(&Message {
                 id: (*id).into(),
                 topic: topic.cloned(),
                 event,
                 data,
                 link: Some(entry.link),
+                stored_ms: Some(entry.at_ms),
                 ..Message::default()
             });
 
@@ -57,6 +66,7 @@ impl Segment {
                 tail: Arc::new(tail),
                 devices,
                 except,
+                is_deleted: entry.is_deleted(),
             })
         };
 
@@ -68,6 +78,7 @@ impl Segment {
         Self {
             after,
             head: page.head,
+            deletions: page.deletions,
             messages,
         }
     }
@@ -116,7 +127,8 @@ impl Segment {
                 break;
             }
 
-            chain.push((Arc::clone(&message.tail), is_meant(message)));
+            let is_due = !message.is_deleted && is_meant(message);
+            chain.push((Arc::clone(&message.tail), is_due));
             cursor = link.position;
         }
         CheckResult::Messages(chain, self.head.offset)

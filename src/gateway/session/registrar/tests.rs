@@ -516,3 +516,37 @@ async fn who_waits_for_a_subscription_is_told_in_time_and_then_does_not_have_it(
     bench.idle().await;
     bench.check(epoch, &[handle], "nothing is left of it");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_rider_joins_the_next_batch_or_leaves_after_its_wait() {
+    let mut bench = Bench::start(1, 16);
+    bench.world.set_trouble(0);
+    let epoch = bench.open_session();
+    let mut open = Vec::new();
+    for user in ["a", "b", "c"] {
+        open.push(bench.register(user).await);
+    }
+    bench.idle().await;
+
+    let ride = async |handle: Arc<Handle>| {
+        handle.stop(None);
+        let command = RegistrarCommand::UnregisterSoon(handle, Reason::Closed);
+        bench.commands.send(command).await.unwrap();
+        tokio::time::sleep(RIDE_WAIT_MAX * 2 / 3).await;
+    };
+    let before = bench.world.batches();
+
+    ride(open.remove(0)).await;
+    assert_eq!(bench.world.batches(), before);
+    open.push(bench.register("d").await);
+    tokio::time::sleep(RIDE_WAIT_MAX * 4).await;
+    assert_eq!(bench.world.batches(), before + 1);
+    bench.check(epoch, &open, "with a registration");
+
+    // The second rider does not prolong the wait of the first.
+    ride(open.remove(0)).await;
+    ride(open.remove(0)).await;
+    assert_eq!(bench.world.batches(), before + 2);
+    bench.idle().await;
+    bench.check(epoch, &open, "after the wait");
+}

@@ -16,7 +16,7 @@ use crate::config::units::{size, size_text};
 /// Examples in the long help.
 const EXAMPLES: &str = r#"Examples:
   switchboard messages rules
-  switchboard messages rules set inboxes --users '*' --age 7d
+  switchboard messages rules set inboxes --users '*' --age 7d --unconfirmed-after 30s
   switchboard messages rules remove inboxes"#;
 
 /// Arguments of `messages rules`.
@@ -81,6 +81,10 @@ struct SetRuleArgs {
     /// Maximum size of the messages for each user or topic. In a new rule, 1MiB
     #[arg(long, value_name = "SIZE", value_parser = retained_bytes)]
     bytes: Option<u64>,
+    /// Time after which a message that no client has confirmed causes the event inbox.unconfirmed.
+    /// 0s turns these events off
+    #[arg(long, value_name = "TIME", value_parser = delay_s)]
+    unconfirmed_after: Option<u64>,
     #[command(flatten)]
     api: ApiOptions,
 }
@@ -100,6 +104,14 @@ fn age_s(text: &str) -> Result<u64, String> {
             age_text(most)
         ))
     }
+}
+
+fn delay_s(text: &str) -> Result<u64, String> {
+    let delay = times::duration(text)?;
+    if delay.subsec_nanos() > 0 {
+        return Err(String::from("give whole seconds"));
+    }
+    Ok(delay.as_secs())
 }
 
 /// Age in the largest unit that divides it.
@@ -147,9 +159,16 @@ fn show(rules: Vec<MessageRuleDetails>, api: &ApiOptions) -> Result<(), CommandE
         return Ok(());
     }
 
-    let mut table = api
-        .output
-        .table(&["name", "topics", "users", "count", "age", "bytes"], &[]);
+    let columns = [
+        "name",
+        "topics",
+        "users",
+        "count",
+        "age",
+        "bytes",
+        "unconfirmed",
+    ];
+    let mut table = api.output.table(&columns, &[]);
     let joined = |patterns: &[String]| or_none((!patterns.is_empty()).then(|| patterns.join(" ")));
     for rule in rules {
         let cells = [
@@ -159,6 +178,7 @@ fn show(rules: Vec<MessageRuleDetails>, api: &ApiOptions) -> Result<(), CommandE
             rule.count.to_string(),
             age_text(rule.age_s),
             size_text(rule.bytes.into()),
+            or_none(rule.unconfirmed_after_s.map(age_text)),
         ];
         table.row(cells, []);
     }
@@ -181,6 +201,7 @@ async fn set(args: &SetRuleArgs) -> Result<(), CommandError> {
         count,
         age,
         bytes,
+        unconfirmed_after,
         api,
     } = args.clone();
 
@@ -192,6 +213,7 @@ async fn set(args: &SetRuleArgs) -> Result<(), CommandError> {
         count,
         age_s: age,
         bytes,
+        unconfirmed_after_s: unconfirmed_after,
     };
     let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
 

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use switchboard_wire::http::{MessagePage, MessagesDeleted, StoredMessageBody};
+use switchboard_wire::stored::Position;
 
 use crate::cli::http::{ApiClient, encoded, query};
 use crate::cli::print::{self, or_none};
@@ -45,9 +46,13 @@ pub(super) struct ListMessagesArgs {
     /// User or topic.
     #[command(flatten)]
     stream: StreamArgs,
-    /// Only messages after this position. By default, the list starts at the oldest message
+    /// Only messages after this position, or in an inbox after `confirmed`. By default, the list
+    /// starts at the oldest message
     #[arg(long, value_name = "POSITION")]
     since: Option<String>,
+    /// Only the newest messages before this position
+    #[arg(long, value_name = "POSITION", conflicts_with = "since")]
+    before: Option<String>,
     /// Only this many newest messages; 0 prints the current position
     #[arg(long, value_name = "N", conflicts_with = "since")]
     last: Option<u32>,
@@ -65,6 +70,9 @@ pub(super) struct DeleteMessagesArgs {
     /// User or topic.
     #[command(flatten)]
     stream: StreamArgs,
+    /// Delete only the message with this position or ID, without a gap for readers
+    #[arg(long, value_name = "POSITION", value_parser = Position::of_message)]
+    position: Option<Position>,
     /// API and output format.
     #[command(flatten)]
     api: ApiOptions,
@@ -79,6 +87,7 @@ pub(super) async fn list(args: &ListMessagesArgs) -> Result<(), CommandError> {
     let limit = args.limit.map(|limit| limit.to_string());
     let query = query(&[
         ("since", since.as_deref()),
+        ("before", args.before.as_deref()),
         ("last", last.as_deref()),
         ("limit", limit.as_deref()),
     ]);
@@ -91,11 +100,11 @@ pub(super) async fn list(args: &ListMessagesArgs) -> Result<(), CommandError> {
     } else if args.last == Some(0) {
         print::sentence(&page.position)
     } else {
-        show(page, api.output)
+        show(page, api.output, args.before.is_some())
     }
 }
 
-fn show(page: MessagePage, output: OutputOptions) -> Result<(), CommandError> {
+fn show(page: MessagePage, output: OutputOptions, is_backwards: bool) -> Result<(), CommandError> {
     let mut table = output.table(&["position", "when", "event", "data"], &["devices", "id"]);
     for message in page.messages {
         let data = payload(&message);
@@ -112,12 +121,19 @@ fn show(page: MessagePage, output: OutputOptions) -> Result<(), CommandError> {
             "switchboard: warning: messages are missing: they have expired, or were deleted or lost",
         );
     }
-    let rest = if page.more {
-        "there are more"
-    } else {
-        "later messages"
-    };
-    print::note(&format!("{rest}: --since {}", page.position));
+    if let Some((confirmed, count)) = page.confirmed.zip(page.unconfirmed) {
+        print::note(&format!(
+            "confirmed up to {confirmed}; unconfirmed: {count}"
+        ));
+    }
+
+    let position = page.position;
+    match (is_backwards, page.more) {
+        (true, true) => print::note(&format!("there are more: --before {position}")),
+        (true, false) => {}
+        (false, true) => print::note(&format!("there are more: --since {position}")),
+        (false, false) => print::note(&format!("later messages: --since {position}")),
+    }
     Ok(())
 }
 
@@ -134,12 +150,17 @@ fn payload(message: &StoredMessageBody) -> String {
     }
 }
 
-/// Deletes all messages of a user or a topic.
+/// Deletes all messages of a user or a topic, or one of them.
 pub(super) async fn delete(
-    DeleteMessagesArgs { stream, api }: &DeleteMessagesArgs,
+    DeleteMessagesArgs {
+        stream,
+        position,
+        api,
+    }: &DeleteMessagesArgs,
 ) -> Result<(), CommandError> {
     let name = stream.name();
-    let path = stream.path();
+    let only = position.map(|position| format!("/{position}"));
+    let path = stream.path() + &only.unwrap_or_default();
     let answer = ApiClient::new(api)?.delete(&path).await?;
     api.output.body(&answer.body)?;
 

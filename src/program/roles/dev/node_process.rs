@@ -73,6 +73,7 @@ fn inboxes() -> Arc<MessageRule> {
         users: vec!["*".into()],
         retention: Retention::DEFAULT,
         is_preset: true,
+        unconfirmed_after_s: None,
     })
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_directory::KeyHash;
 use switchboard_gateway::{self as gateway, NodeCheck};
-use switchboard_node::{Node, Readiness};
+use switchboard_node::{Node, OwnNode, Readiness};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -27,6 +27,7 @@ const PREPARING: &str = "the directory node stores the first key and the apps; w
 
 /// Node whose log is open.
 pub(super) struct InnerNode {
+    pub(super) for_gateway: OwnNode,
     readiness: Readiness,
     first_key: Option<KeyHash>,
     has_apps: watch::Receiver<bool>,
@@ -35,6 +36,7 @@ pub(super) struct InnerNode {
 impl InnerNode {
     pub(super) fn new(node: &Node, first_key: Option<KeyHash>) -> Self {
         Self {
+            for_gateway: node.for_gateway.clone(),
             readiness: node.readiness(),
             first_key,
             has_apps: node.has_apps.clone(),

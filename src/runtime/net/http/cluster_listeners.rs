@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::future::ready;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::addresses::{ResolveFn, translated};
 use crate::lock::Lock;
+use crate::net;
 
 /// Function that lists the addresses of all processes of the cluster, as `host:port`.
 pub type ListAddresses = Arc<dyn Fn() -> BoxFuture<'static, Vec<String>> + Send + Sync>;
@@ -29,10 +30,6 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Names that are resolved at the same time.
 const RESOLVED_AT_ONCE: usize = 16;
-
-/// Addresses that belong to no machine, because they are reserved for documentation.
-const NOWHERE_V4: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
-const NOWHERE_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1));
 
 /// Listeners of this process and of all others.
 pub(super) struct ClusterListeners {
@@ -164,21 +161,8 @@ fn reaches(address: SocketAddr, listener: SocketAddr) -> bool {
 
     let to = translated(address.ip());
     let at = translated(listener.ip());
-    let has_several = || !at.is_loopback() && (at.is_unspecified() || is_of_this_machine(at));
-    to == at || (has_several() && is_of_this_machine(to))
-}
-
-/// Whether an address belongs to this machine, so that a socket can be bound to it. Some machines
-/// bind sockets to any address (`ip_nonlocal_bind`); there, only loopback addresses count.
-fn is_of_this_machine(ip: IpAddr) -> bool {
-    #[cfg(feature = "simulation")]
-    if crate::simulation::world().is_some() {
-        return false;
-    }
-
-    let nowhere = if ip.is_ipv4() { NOWHERE_V4 } else { NOWHERE_V6 };
-    let binds = |ip: IpAddr| UdpSocket::bind((ip, 0)).is_ok();
-    ip.is_loopback() || (binds(ip) && !binds(nowhere))
+    let has_several = || !at.is_loopback() && (at.is_unspecified() || net::is_of_this_machine(at));
+    to == at || (has_several() && (to.is_loopback() || net::is_of_this_machine(to)))
 }
 
 #[cfg(test)]

@@ -57,6 +57,8 @@ impl Dialer {
     }
 
     async fn connect(&self, uri: &Uri) -> io::Result<net::Stream> {
+        net::file_reserve::check_request()?;
+
         let proxy = match (self, &*PROXY) {
             (Self::Custom(_), _) | (_, None) => None,
             (_, Some(proxy)) => proxy.intercept(uri)?,
@@ -116,14 +118,9 @@ async fn connect_privately(
 
 /// Connects to the first address that accepts.
 pub(super) async fn connect_to_first(addresses: Vec<SocketAddr>) -> io::Result<net::Stream> {
-    let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
-    for address in addresses {
-        match net::connect(&address.to_string()).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure)
+    let addresses = Vec::from_iter(addresses.iter().map(SocketAddr::to_string));
+    let (stream, _) = net::connect_to_first(&addresses, &[]).await?;
+    Ok(stream)
 }
 
 /// Connector for plain TCP, through [`net::connect`], which a simulator can replace, or through a

@@ -34,6 +34,7 @@ use super::takeover::Takeover;
 use crate::lock::Lock;
 use crate::net::tls::ListenerTls;
 use crate::net::{AddressLimit, FileShare, Listener, Stream};
+use crate::own_wakes;
 
 /// Idle time of a connection to a draining listener. A connection in steady use gets
 /// `Connection: close` before, so that the close does not cross a request.
@@ -385,7 +386,8 @@ async fn connection(
     let taken = || poll_fn(|_| takeover.lock().take().map_or(Poll::Pending, Poll::Ready));
     let ended = tokio::select! {
         biased;
-        ended = &mut served => ended,
+        // hyper hands each body to its handler through a channel, within this task.
+        ended = own_wakes::absorbing(std::pin::Pin::new(&mut served)) => ended,
         taken = taken() => {
             let Some(socket) = served.into_parts().map(|parts| parts.io.into_inner()) else {
                 return;

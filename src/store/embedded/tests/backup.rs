@@ -93,7 +93,7 @@ async fn a_restore_shows_a_gap_exactly_where_messages_may_be_missing() {
     let pages = export(node.store(), &[&room, &idle]).await;
     append(node.store(), &room, "3").await;
     assert_eq!(import(node.store(), &pages, WIDE).await, [0, 5, 0, 0]);
-    node.store().delete(idle.clone()).await.unwrap();
+    node.store().delete(idle.clone(), None).await.unwrap();
     assert_eq!(import(node.store(), &pages, WIDE).await, [2, 3, 0, 0]);
     assert_eq!(
         seen_from(start, &read_all(node.store(), &room).await),
@@ -188,7 +188,7 @@ async fn a_restore_keeps_the_newest_messages_that_limits_and_room_allow() {
             2,
         ),
     ] {
-        node.store().delete(room.clone()).await.unwrap();
+        node.store().delete(room.clone(), None).await.unwrap();
         assert_eq!(
             import(node.store(), &pages, limits).await,
             [kept, 0, 10 - kept, 0]
@@ -200,7 +200,7 @@ async fn a_restore_keeps_the_newest_messages_that_limits_and_room_allow() {
         assert_eq!(u64::from(oldest_digit(&node).await), 10 - kept);
     }
 
-    node.store().delete(room.clone()).await.unwrap();
+    node.store().delete(room.clone(), None).await.unwrap();
     node.limit_size().await;
     wait_until_up(node.store()).await;
     let [restored, 0, 0, without_room] = import(node.store(), &pages, WIDE).await else {
@@ -212,7 +212,7 @@ async fn a_restore_keeps_the_newest_messages_that_limits_and_room_allow() {
     );
     assert_eq!(u64::from(oldest_digit(&node).await), without_room);
 
-    node.store().delete(room.clone()).await.unwrap();
+    node.store().delete(room.clone(), None).await.unwrap();
     for (_, part) in pages.iter_mut().flatten() {
         for entry in &mut part.entries {
             entry.at_ms -= 3_600_000;

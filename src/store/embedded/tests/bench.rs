@@ -98,6 +98,7 @@ impl Bench {
             users,
             retention,
             is_preset: false,
+            unconfirmed_after_s: None,
         })];
         self.rules.change(RuleChange::Put(Arc::new(AppRules {
             app,
@@ -147,7 +148,7 @@ impl Bench {
     }
 
     pub(super) fn append(&mut self, append: &Append) -> Result<Link, StoreError> {
-        self.write(|writer| writer.append(append).unwrap())
+        Ok(self.write(|writer| writer.append(append).unwrap())?.link)
     }
 
     /// Appends messages until one is refused, and returns the reason.

@@ -6,18 +6,21 @@ use std::fs;
 use redb::ReadableTableMetadata;
 use switchboard_directory::{Retention, Stream};
 use switchboard_test_support::golden;
+use switchboard_wire::inbox::Confirmation;
 use switchboard_wire::store_link::DiskSpace;
 use switchboard_wire::stored::{Page, ReadFrom};
 
 use crate::embedded::copy::StoreCopy;
 use crate::embedded::error::FileError;
 use crate::embedded::file::{DAMAGED, NAME, StoreFile};
+use crate::embedded::inboxes::overdue;
 use crate::embedded::ledger::Ledger;
 use crate::embedded::records::{FORMAT, FORMAT_KEY, encode};
 use crate::embedded::room::Room;
 use crate::embedded::single_copy::SingleCopy;
 use crate::embedded::streams::{StreamWriter, read_only};
 use crate::embedded::writes::Write;
+use crate::suite::inboxes::{inbox, timed};
 use crate::suite::{WIDE, bodies, keyed, message, request, stream};
 
 const START_MS: u64 = 1_800_000_000_000;
@@ -164,7 +167,7 @@ fn a_file_of_a_later_format_is_left_alone() {
     for _ in 0..2 {
         assert!(matches!(
             StoreFile::open(dir.path()),
-            Err(FileError::Format(3))
+            Err(FileError::Format(4))
         ));
     }
     assert!(!dir.path().join(DAMAGED).exists());
@@ -178,6 +181,20 @@ fn packed(bytes: &[u8]) -> Vec<u8> {
             .map(|run| (run.len(), run[0]))
             .collect::<Vec<_>>(),
     )
+}
+
+/// Its three messages are confirmed, deleted and unconfirmed.
+fn check_golden_inbox(file: &mut StoreFile) {
+    let page = read(file, 1, &inbox("ann"));
+    assert_eq!((bodies(&page), page.deletions), (vec!["a", "", "c"], 1));
+    assert_eq!(page.confirmed().position, page.entries[0].link.position);
+
+    let found = overdue(&file.snapshot().unwrap(), 9, START_MS + 30_000).unwrap();
+    let messages = found.inboxes[0].messages.unwrap();
+    assert_eq!((messages.position, messages.count), (page.head, 1));
+    after(file, 30_000, |writer| {
+        writer.mark_reported(&found.inboxes[0]).unwrap()
+    });
 }
 
 /// The fixtures are whole files, so they also cover the format of redb. Their tags are random, so
@@ -194,6 +211,22 @@ fn the_golden_files_of_all_formats_open() {
                 writer.append(&append).unwrap().unwrap()
             });
         }
+        after(&mut file, 0, |writer| {
+            let [first, second, _] = ["a", "b", "c"].map(|body| {
+                writer
+                    .append(&timed(&inbox("ann"), body, 30))
+                    .unwrap()
+                    .unwrap()
+                    .link
+                    .position
+            });
+            let confirmation = Confirmation {
+                stream: inbox("ann"),
+                position: first,
+            };
+            writer.confirm(&confirmation).unwrap();
+            writer.delete(&inbox("ann"), Some(second)).unwrap();
+        });
         file.state.revision = 300;
         file.state.cluster_id = 7;
         file.sync().unwrap();
@@ -209,7 +242,7 @@ fn the_golden_files_of_all_formats_open() {
             1 => SingleCopy::open(&path).unwrap().convert().unwrap(),
             _ => StoreFile::open(dir.path()).unwrap(),
         };
-        if format == FORMAT {
+        if format == 2 {
             let copy = StoreCopy::of(&file).unwrap().next_part().unwrap().unwrap();
             golden::check(&fixture("message-store-copy-1.hex"), &copy);
         }
@@ -223,7 +256,10 @@ fn the_golden_files_of_all_formats_open() {
         let repeated = after(&mut file, 1, |writer| {
             writer.append(&keyed(&room, "a", "k", 9)).unwrap()
         });
-        assert_eq!(repeated, Ok(page.entries[0].link));
+        assert_eq!(repeated.unwrap().link, page.entries[0].link);
+        if format >= 3 {
+            check_golden_inbox(&mut file);
+        }
         assert_eq!((sweep(&mut file, 9 * DAY_MS), file.state.bytes), (2, 0));
     }
 }

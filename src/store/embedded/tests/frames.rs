@@ -4,13 +4,19 @@ use std::path::Path;
 
 use switchboard_test_support::golden::check_messages;
 use switchboard_wire::http::MessageStoreCompacted;
+use switchboard_wire::inbox::{
+    Confirmation, Confirmed, OverdueInbox, OverdueMessages, OverduePage,
+};
 use switchboard_wire::store_link::{
-    DiskSpace, FirstAppend, SingleCopyPage, StoreOperation, StoreOutcome, StoreRequest,
+    DiskSpace, FirstAppend, PlainPage, SingleCopyPage, StoreOperation, StoreOutcome, StoreRequest,
     StoreResponse,
 };
-use switchboard_wire::stored::{Append, Entry, Link, Page, Position, ReadFrom, StoreError, Usage};
+use switchboard_wire::stored::{
+    Append, AppendedMessage, Entry, Link, Page, Position, ReadFrom, StoreError, Usage,
+};
 use switchboard_wire::survey::{StreamSize, Survey, SurveyQuery};
 
+use crate::suite::inboxes::{inbox, timed};
 use crate::suite::{keyed, message, request, stream};
 
 #[test]
@@ -20,8 +26,8 @@ fn golden_frames_of_reads_and_deletions() {
 
     let operations = [
         StoreOperation::Check,
-        StoreOperation::Read(request(&room, ReadFrom::After(5))),
-        StoreOperation::Read(request(&room, ReadFrom::Last(6))),
+        StoreOperation::PlainRead(request(&room, ReadFrom::After(5))),
+        StoreOperation::PlainRead(request(&room, ReadFrom::Last(6))),
         StoreOperation::Delete(room),
     ];
     let requests = operations.map(|operation| StoreRequest::new(1, operation));
@@ -41,12 +47,12 @@ fn golden_frames_of_reads_and_deletions() {
     }];
     let results = [
         Ok(StoreOutcome::Checked),
-        Ok(StoreOutcome::Appended(vec![
+        Ok(StoreOutcome::PlainAppended(vec![
             Ok(link),
             Err(StoreError::KeyReused),
             Err(StoreError::Full("f".into())),
         ])),
-        Ok(StoreOutcome::Read(Ok(Page {
+        Ok(StoreOutcome::PlainRead(Ok(PlainPage {
             oldest: link.previous(),
             head: link.position,
             entries,
@@ -62,7 +68,7 @@ fn golden_frames_of_reads_and_deletions() {
 #[test]
 fn golden_frames_of_appends_and_surveys() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden");
-    let append = StoreOperation::Append(vec![Append {
+    let append = StoreOperation::PlainAppend(vec![Append {
         account: 7,
         ..message(&stream("room"), "a")
     }]);
@@ -77,7 +83,7 @@ fn golden_frames_of_appends_and_surveys() {
         postcard::from_bytes(&postcard::to_allocvec(&sent[0]).unwrap()).unwrap();
     assert_eq!(arrived, append);
 
-    let with_key = StoreOperation::Append(vec![keyed(&stream("room"), "b", "k", 9)]);
+    let with_key = StoreOperation::PlainAppend(vec![keyed(&stream("room"), "b", "k", 9)]);
     check_messages(&golden.join("store-keyed-append-14.hex"), &[with_key]);
 
     let mut survey = Survey {
@@ -150,4 +156,61 @@ fn golden_frames_between_nodes() {
         ),
     ];
     check_messages(&super::fixture("store-nodes-16.hex"), &exchanges);
+}
+
+#[test]
+fn golden_frames_of_inboxes() {
+    let stream = inbox("ann");
+    let position = Position {
+        offset: 300,
+        tag: 7,
+    };
+    let link = Link {
+        position,
+        previous_tag: 8,
+    };
+    let confirmed = Some(Confirmed {
+        position,
+        unconfirmed: 2,
+    });
+    let overdue = vec![OverdueInbox {
+        key: stream.key.clone(),
+        due_ms: 1 << 40,
+        messages: Some(OverdueMessages { position, count: 3 }),
+    }];
+    let page = Page {
+        deletions: 4,
+        confirmed,
+        ..Page::empty(position, position)
+    };
+
+    let operations = [
+        StoreOperation::Append(vec![Append {
+            account: 7,
+            ..timed(&stream, "a", 30)
+        }]),
+        StoreOperation::Read(request(&stream, ReadFrom::Confirmed)),
+        StoreOperation::Read(request(&stream, ReadFrom::Before(5))),
+        StoreOperation::DeleteMessage(stream.clone(), position),
+        StoreOperation::Confirm(vec![Confirmation { stream, position }]),
+        StoreOperation::Overdue { count_max: 500 },
+        StoreOperation::MarkReported(overdue.clone()),
+    ];
+    let outcomes = [
+        StoreOutcome::Appended(vec![Ok(AppendedMessage {
+            link,
+            at_ms: Some(9),
+        })]),
+        StoreOutcome::Read(Ok(page)),
+        StoreOutcome::Confirmed(vec![confirmed, None]),
+        StoreOutcome::Overdue(OverduePage {
+            inboxes: overdue,
+            has_more: true,
+        }),
+        StoreOutcome::Marked,
+    ];
+    check_messages(
+        &super::fixture("store-inboxes-16.hex"),
+        &[(operations, outcomes)],
+    );
 }

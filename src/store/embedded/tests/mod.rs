@@ -343,7 +343,7 @@ async fn the_store_is_full_before_the_log_needs_its_reserve() {
             .await
             .is_some_and(|why| why.contains("--disk-reserve"))
     );
-    assert_eq!(store.delete(room.clone()).await, Ok(1));
+    assert_eq!(store.delete(room.clone(), None).await, Ok(1));
     assert_eq!(refusal().await, None);
     assert!(
         !is_full(&room).await,

@@ -67,7 +67,7 @@ async fn files_stay_equal_whatever_becomes_of_entries_leaders_and_processes() {
         );
 
         match random.u8(..40) {
-            0 => drop(two.store().delete(room).await.unwrap()),
+            0 => drop(two.store().delete(room, None).await.unwrap()),
             1 => one.restart(|_| {}).await,
             _ => {}
         }
@@ -185,7 +185,7 @@ async fn a_compaction_beside_pushes_leaves_no_deleted_text_in_any_file() {
     let room = stream("room");
     append(one.store(), &stream("other"), &["precious"; 50].join(" ")).await;
     append(one.store(), &room, &"k".repeat(2 << 20)).await;
-    one.store().delete(stream("other")).await.unwrap();
+    one.store().delete(stream("other"), None).await.unwrap();
 
     let mut compaction = one.store().compact();
     let mut sent = 1;

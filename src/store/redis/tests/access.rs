@@ -53,7 +53,7 @@ async fn expect_service(url: &str) {
         .unwrap();
     append(&store, &stream, "b").await;
     assert_eq!(bodies(&read_all(&store, &stream).await), ["a", "b"]);
-    assert_eq!(store.delete(stream).await, Ok(2));
+    assert_eq!(store.delete(stream, None).await, Ok(2));
 }
 
 #[tokio::test]

@@ -20,8 +20,7 @@ async fn append_keyed(
     let appends = numbers
         .map(|number| keyed(stream, "a", &number.to_string(), 1))
         .collect();
-    store
-        .append(appends)
+    crate::suite::try_append_all(store, appends)
         .await
         .into_iter()
         .map(Result::unwrap)

@@ -6,8 +6,10 @@ use switchboard_wire::stored::{Entry, Link, Position, Read, ReadFrom, StoreError
 
 use super::server::{Network, Server};
 use crate::redis::RedisStore;
+use crate::suite::inboxes::{inbox, timed};
 use crate::suite::{
-    WIDE, append, bodies, keyed, message, read_all, request, stream, try_append, wait_until_up,
+    WIDE, append, bodies, keyed, message, read_all, request, stream, try_append, try_append_all,
+    wait_until_up,
 };
 
 pub(super) const HEAD: &str = "switchboard:messages:1:{s}:head";
@@ -201,13 +203,13 @@ async fn a_server_without_the_script_keeps_the_order_of_a_batch() {
     };
     let streams = [stream("b"), stream("a")];
     server.run("SCRIPT FLUSH").await;
-    let results = store
-        .append(
-            (0..6)
-                .map(|nth| message(&streams[nth % 2], nth.to_string()))
-                .collect(),
-        )
-        .await;
+    let results = try_append_all(
+        &store,
+        (0..6)
+            .map(|nth| message(&streams[nth % 2], nth.to_string()))
+            .collect(),
+    )
+    .await;
     let page = read_all(&store, &streams[1]).await;
     assert_eq!(
         (bodies(&page), &results[3]),
@@ -217,4 +219,48 @@ async fn a_server_without_the_script_keeps_the_order_of_a_batch() {
         bodies(&read_all(&store, &streams[0]).await),
         ["0", "2", "4"]
     );
+}
+
+/// Format 3 adds the record of an inbox, the set of timers, and deleted messages.
+#[tokio::test]
+async fn golden_records_of_format_3_are_read_and_written() {
+    const INBOX: &str = "switchboard:messages:1:{0000000000000007:u:ann}";
+    const TIMERS: &str = "switchboard:messages:1:timers.3:0000000000000000:{3560}";
+    let Some((_network, server, store)) = start().await else {
+        return;
+    };
+    let stream = inbox("ann");
+    let start = read_all(&store, &stream).await.head;
+    let link = try_append(&store, timed(&stream, "a", 30)).await.unwrap();
+    store
+        .delete(stream.clone(), Some(link.position))
+        .await
+        .unwrap();
+
+    let page = read_all(&store, &stream).await;
+    let double = |number: u64| (number as f64).to_be_bytes();
+    let due_ms = page.entries[0].at_ms + 30_000;
+    let record = [
+        &double(start.offset)[..],
+        &start.tag.to_be_bytes(),
+        &double(0),
+        &double(due_ms),
+        b"\0\0\0\x1e",
+        &double(link.position.offset),
+    ];
+    let get = async |key| server.ask::<Vec<u8>>(&format!("GET {INBOX}:{key}")).await;
+    assert_eq!(get("inbox.3").await, record.concat());
+    assert_eq!(get("head").await[12..16], [0, 0, 0, 1]);
+    assert_eq!((bodies(&page), page.confirmed().unconfirmed), (vec![""], 0));
+    assert_eq!(
+        server
+            .ask::<u64>(&format!("ZSCORE {TIMERS} {INBOX}:head"))
+            .await,
+        due_ms
+    );
+
+    for key in [&format!("{INBOX}:inbox.3"), TIMERS] {
+        let life: i64 = server.ask(&format!("TTL {key}")).await;
+        assert!((7 * DAY_S..=9 * DAY_S).contains(&life), "{key}: {life}");
+    }
 }

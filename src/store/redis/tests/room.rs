@@ -76,6 +76,7 @@ impl Rules {
             users,
             retention,
             is_preset: false,
+            unconfirmed_after_s: None,
         })];
         self.change(RuleChange::Put(Arc::new(AppRules {
             app: app.to_string().into(),
@@ -248,8 +249,8 @@ async fn all_keys_of_a_removed_app_leave_with_the_next_leader_and_no_others() {
     next.walk().await.unwrap();
     assert_eq!(
         site.count(2, "*").await,
-        2,
-        "only the current choice of the store is left"
+        3,
+        "only the head, list and confirmations of the current choice of the store are left"
     );
 }
 

@@ -1,6 +1,6 @@
 /** Reference of the HTTP API, from its OpenAPI document. */
 import { ApiError, get } from '../api.js';
-import { failure, fill, h, name } from '../dom.js';
+import { failure, fill, h, withCommands } from '../dom.js';
 
 /** @typedef {import('../openapi.js').Body} Body */
 /** @typedef {import('../openapi.js').Document} Document */
@@ -71,7 +71,7 @@ function routeOf({ method, path, operation }, document) {
     'summary',
     {},
     h('code', {}, h('span', { class: 'method' }, method.toUpperCase()), ` ${path}`),
-    h('span', { class: 'hint' }, summary),
+    h('span', { class: 'hint' }, withCommands(summary)),
   );
   const route = h('details', { class: 'route' }, head);
 
@@ -80,7 +80,7 @@ function routeOf({ method, path, operation }, document) {
     const parts = h(
       'div',
       {},
-      description !== undefined && description !== summary && h('p', {}, description),
+      description !== undefined && description !== summary && h('p', {}, withCommands(description)),
       given.length > 0 && [
         h('h3', {}, 'Parameters'),
         h(
@@ -115,7 +115,7 @@ function parameterOf({ name: id = '', in: place = '', required, description, sch
     'div',
     {},
     h('dt', {}, h('code', {}, id), h('span', { class: 'hint' }, facts)),
-    h('dd', {}, description ?? ''),
+    h('dd', {}, withCommands(description ?? '')),
   );
 }
 
@@ -128,7 +128,7 @@ function bodyOf(given, document) {
   const bodies = Object.entries(content).map(([type, { schema }]) =>
     h('div', {}, h('span', { class: 'hint' }, type), schema && schemaOf(schema, document, DEPTH)),
   );
-  return h('div', {}, description !== undefined && name(description), bodies);
+  return h('div', {}, description !== undefined && withCommands(description), bodies);
 }
 
 /**
@@ -209,7 +209,7 @@ function schemaOf(given, document, depth) {
         'div',
         {},
         h('dt', {}, h('code', {}, id), h('span', { class: 'hint' }, facts)),
-        h('dd', {}, description, schemaOf(of, document, depth - 1)),
+        h('dd', {}, withCommands(description), schemaOf(of, document, depth - 1)),
       );
     }),
   );

@@ -1,5 +1,5 @@
 /** Apps with their load, settings and secrets. */
-import { appEvents, cached, change, get, path, send } from '../api.js';
+import { cached, change, path, send } from '../api.js';
 import { confirm } from '../confirm.js';
 import { checkbox, field, h, name } from '../dom.js';
 import { count, number } from '../format.js';
@@ -32,8 +32,6 @@ export function page({ signal }) {
   const made = h('div', { role: 'status' });
   /** @type {Map<string, Stats | null>} */
   const loads = new Map();
-  /** @type {App[]} */
-  let all = [];
 
   const apps = table({
     caption: 'Apps',
@@ -53,37 +51,13 @@ export function page({ signal }) {
     ],
   });
 
-  /** @param {typeof get | typeof fromMemory} read */
-  async function refresh(read) {
-    try {
-      all = /** @type {{ apps: App[] }} */ (await read('v1/apps', signal)).apps;
-      apps.show(all);
-      for (const { id } of all.filter(({ enabled }) => enabled).slice(0, COUNTED)) {
-        loads.set(id, await loadOf(id, signal));
-        apps.show(all);
-      }
-    } catch (error) {
-      if (!signal.aborted) {
-        apps.fail(error);
-      }
-    }
-  }
-
-  /** @param {Promise<boolean>} done */
-  async function after(done) {
-    if (await done) {
-      appEvents.dispatchEvent(new Event('changed'));
-      await refresh(get);
-    }
-  }
-
   const show = (/** @type {App} */ app) => made.replaceChildren(secret(`The secret of ${app.id}`, app.secret ?? ''));
 
   /** @param {App} app */
   function buttons(app) {
     /** @type {(verb: string, label: string, ask: () => Promise<boolean>) => HTMLElement} */
     const button = (verb, label, ask) =>
-      h('button', { type: 'button', 'aria-label': label, onclick: () => void after(ask()) }, verb);
+      h('button', { type: 'button', 'aria-label': label, onclick: () => void ask() }, verb);
     return [
       button('Change', `Change ${app.id}`, () => update(app)),
       button('New secret', `New secret for ${app.id}`, () => rotate(app, show)),
@@ -91,22 +65,21 @@ export function page({ signal }) {
     ];
   }
 
-  void refresh(fromMemory);
+  apps.follow(signal, async () => {
+    const { body } = /** @type {{ body: { apps: App[] } }} */ (await cached('v1/apps', signal));
+    apps.show(body.apps);
 
-  const add = h(
-    'button',
-    { type: 'button', class: 'main', onclick: () => void after(create(show)) },
-    'Create an app …',
-  );
+    const enabled = body.apps.filter((app) => app.enabled).slice(0, COUNTED);
+    const counted = await Promise.all(enabled.map(async ({ id }) => ({ id, stats: await loadOf(id, signal) })));
+    loads.clear();
+    for (const { id, stats } of counted) {
+      loads.set(id, stats);
+    }
+    return body.apps;
+  });
+
+  const add = h('button', { type: 'button', class: 'main', onclick: () => void create(show) }, 'Create an app …');
   return { title: 'Apps', content: [add, made, apps.element] };
-}
-
-/**
- * @param {string} path
- * @param {AbortSignal} signal
- */
-async function fromMemory(path, signal) {
-  return (await cached(path, signal)).body;
 }
 
 /**

@@ -45,6 +45,7 @@ export function page({ query, signal }) {
         { title: 'Process', cell: (row) => name(row.process) },
       ],
     },
+    signal,
     async (cursor) => {
       const search = new URLSearchParams({
         limit: '100',
@@ -59,7 +60,7 @@ export function page({ query, signal }) {
     },
   );
 
-  return { title: 'Audit log', content: [filter, log.element] };
+  return { title: 'Audit log', content: [filter, log] };
 }
 
 /** @param {Entry} entry */

@@ -17,16 +17,10 @@ export function page({ signal }) {
     h('button', { class: 'main' }, 'Ban …'),
   );
 
-  const after = async (/** @type {Promise<boolean>} */ done) => {
-    if (await done) {
-      await bans.reload();
-    }
-  };
-
   /** @param {Event} event */
   function ban(event) {
     event.preventDefault();
-    void after(askBan(user.value, null));
+    void askBan(user.value, null);
   }
 
   const lift = (/** @type {Ban} */ row) =>
@@ -35,7 +29,7 @@ export function page({ signal }) {
       {
         type: 'button',
         'aria-label': `Lift the ban of ${plain(row.user)}`,
-        onclick: () => void after(unban(row.user)),
+        onclick: () => void unban(row.user),
       },
       'Lift',
     );
@@ -52,6 +46,7 @@ export function page({ signal }) {
         { title: 'Action', kind: 'action', cell: lift },
       ],
     },
+    signal,
     async (cursor) => {
       const query = new URLSearchParams({ limit: '100', ...(cursor && { cursor }) });
       const { body } = /** @type {{ body: { bans: Ban[], next_cursor: string | null } }} */ (
@@ -61,5 +56,5 @@ export function page({ signal }) {
     },
   );
 
-  return { title: 'Bans', content: [form, bans.element] };
+  return { title: 'Bans', content: [form, bans] };
 }

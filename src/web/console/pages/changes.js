@@ -28,6 +28,7 @@ const KINDS = {
   'gateways and servers': 'gateway.up,gateway.down,gateway.draining,gateway.undrained',
   topics: 'topic.joined,topic.left',
   'members of topics': 'member.joined,member.left,topic.occupied,topic.vacated',
+  'unconfirmed messages': 'inbox.unconfirmed',
 };
 
 /**
@@ -64,7 +65,10 @@ export function changeColumns(without = []) {
  * @param {Change} change
  */
 function changeInWords(change) {
-  const { type, reason, cause } = change;
+  const { type, reason, cause, count } = change;
+  if (count !== undefined) {
+    return `${type} (${number(count)})`;
+  }
   if (cause !== undefined) {
     return `${type} (${isEndOfServer(change) ? 'server: ' : ''}${causeInWords(cause)})`;
   }
@@ -90,6 +94,7 @@ export function page({ query, signal }) {
   const kind = query.get('kind') ?? 'all';
 
   const status = h('p', { class: 'facts', role: 'status' }, 'Connecting …');
+  const gap = h('p', { class: 'facts' });
   const changes = table({
     caption: 'Changes',
     key: (row) => `${row.revision}.${row.n}`,
@@ -104,14 +109,8 @@ export function page({ query, signal }) {
     return { title: 'Changes', content: [filters, h('p', { class: 'notice' }, why)] };
   }
 
-  const stop = new AbortController();
-  const reading = AbortSignal.any([signal, stop.signal]);
-  const again = () => window.dispatchEvent(new HashChangeEvent('hashchange'));
-  const pause = h(
-    'button',
-    { type: 'button', onclick: () => (stop.signal.aborted ? again() : halt('Paused.')) },
-    'Pause',
-  );
+  let stop = new AbortController();
+  const pause = h('button', { type: 'button', onclick: () => (stop.signal.aborted ? resume() : halt('Paused.')) }, 'Pause');
 
   /** @type {Change[]} */
   let rows = [];
@@ -126,6 +125,17 @@ export function page({ query, signal }) {
     stop.abort();
     fill(status, why);
     pause.textContent = 'Continue';
+  }
+
+  /** Goes on behind the last change. After a flood, that would only lead to the next pause. */
+  function resume() {
+    const from = inSecond.count > RATE ? Promise.resolve(filter) : position;
+    stop = new AbortController();
+    inSecond = { since: performance.now(), count: 0 };
+    pause.textContent = 'Pause';
+
+    const reading = AbortSignal.any([signal, stop.signal]);
+    position = from.then((parameters) => follow(parameters, reading, reader));
   }
 
   function draw() {
@@ -155,9 +165,15 @@ export function page({ query, signal }) {
   const types = KINDS[/** @type {keyof typeof KINDS} */ (kind)] ?? '';
   const onState = (/** @type {string | null} */ problem) =>
     fill(status, problem ?? 'Connected: new changes appear at the top.');
-  void follow({ ...(types && { types }), ...(prefix && { prefix }) }, reading, { onChange, onState });
+  const onGap = () => fill(gap, 'Some changes of the pause are no longer retained, and are missing here.');
+  const reader = { onChange, onState, onGap };
 
-  return { title: 'Changes', content: [filters, h('div', { class: 'buttons' }, pause, status), changes.element] };
+  /** @type {Record<string, string>} */
+  const filter = { ...(types && { types }), ...(prefix && { prefix }) };
+  let position = follow(filter, AbortSignal.any([signal, stop.signal]), reader);
+
+  const buttons = h('div', { class: 'buttons' }, pause, status);
+  return { title: 'Changes', content: [filters, buttons, gap, changes.element] };
 }
 
 /**

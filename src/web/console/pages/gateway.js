@@ -7,7 +7,7 @@ import { drainButton, drainProgress } from '../drain.js';
 import { count, number, time } from '../format.js';
 import { stateOf } from '../health.js';
 import { serversLink } from '../links.js';
-import { repeat } from '../live.js';
+import { REFRESH_MS, repeat } from '../live.js';
 import { followGateways, isEndOfServer, lossInWords } from '../losses.js';
 import { findingList, mark, stateMark } from '../marks.js';
 import { readPushes } from '../pushes.js';
@@ -17,8 +17,6 @@ import { connectionList } from './users.js';
 
 /** @typedef {import('../rows.js').Gateway} Gateway */
 /** @typedef {import('../losses.js').Loss} Loss */
-
-const REFRESH_MS = 2000;
 
 /** Missing users who are shown before the reader asks for more. */
 const MISSING = 20;
@@ -32,7 +30,7 @@ export function page({ names: [id = ''], signal }) {
   const loss = lossSection();
   const events = h('ol', { class: 'events' });
   const connections = connectionList({ gateway: id }, 'No client is connected to the gateway itself.', signal);
-  const served = h('section', { hidden: true }, h('h2', {}, 'Connections'), connections.element);
+  const served = h('section', { hidden: true }, h('h2', {}, 'Connections'), connections);
 
   /** @type {Gateway[] | null} */
   let live = null;

@@ -5,7 +5,7 @@ import { field, fill, h, link, name, plain } from '../dom.js';
 import { ago, count, duration, number, time } from '../format.js';
 import { byAttention, byKind, silence, stateOf } from '../health.js';
 import { serversLink, sessionLink } from '../links.js';
-import { repeat } from '../live.js';
+import { REFRESH_MS, repeat } from '../live.js';
 import { followGateways } from '../losses.js';
 import { stateMark } from '../marks.js';
 import { readPushes, withDelivery } from '../pushes.js';
@@ -18,8 +18,6 @@ import { table } from '../table.js';
 /** @typedef {import('../bodies.js').PushStats} PushStats */
 /** @typedef {import('../bodies.js').Stats} Stats */
 /** @typedef {import('../losses.js').Loss} Loss */
-
-const REFRESH_MS = 3000;
 
 const STATES = [
   'all',

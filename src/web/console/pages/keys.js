@@ -50,36 +50,30 @@ export function page({ signal }) {
     ],
   });
 
-  async function refresh() {
-    try {
-      const { body } = /** @type {{ body: { keys: Key[] } }} */ (await cached('v1/keys', signal));
-      rows = body.keys;
-      keys.show(rows);
-    } catch (error) {
-      if (!signal.aborted) {
-        rows = null;
-        keys.fail(error);
-      }
-    }
-  }
-
-  /** @param {Promise<boolean>} done */
-  async function after(done) {
-    if (await done) {
-      await refresh();
-    }
+  /**
+   * Keeps news of the servers from covering the error with old rows.
+   *
+   * @param {unknown} error
+   */
+  function forget(error) {
+    rows = null;
+    throw error;
   }
 
   /** @param {Key} key */
   function revokeButton(key) {
     const id = fullName(key);
-    const ask = () => void after(revoke(key, signal));
+    const ask = () => void revoke(key, signal);
     return h('button', { type: 'button', onclick: ask, 'aria-label': `Revoke ${plain(id)}` }, 'Revoke');
   }
 
   const show = (/** @type {string} */ text) => made.replaceChildren(secret('The new key', text));
-  const ask = () => void after(create(show));
-  void refresh();
+  const ask = () => void create(show);
+  keys.follow(signal, async () => {
+    const { body } = /** @type {{ body: { keys: Key[] } }} */ (await cached('v1/keys', signal).catch(forget));
+    rows = body.keys;
+    return rows;
+  });
   followServers(signal, (now) => {
     servers = now;
     if (rows) {
@@ -176,7 +170,9 @@ function patternsInput(kind) {
  * @param {'users' | 'topics'} kind
  */
 function patternsOf(form, kind) {
-  return String(form.get(kind)).split(/\s+/).filter(Boolean);
+  return String(form.get(kind))
+    .split(/[\s,]+/)
+    .filter(Boolean);
 }
 
 /** @param {(key: string) => void} show */
@@ -192,7 +188,7 @@ function create(show) {
     field('Name', id),
     h('fieldset', {}, h('legend', {}, 'Roles'), roles),
     field('Valid for (optional)', ttl, 'Such as 12h or 90d; without it the key has no end'),
-    field('Users (optional)', patternsInput('users'), 'Patterns separated by spaces; * for all'),
+    field('Users (optional)', patternsInput('users'), 'Patterns separated by spaces or commas; * for all'),
     field('Topics (optional)', patternsInput('topics'), 'An empty field allows none, unless both are empty'),
   ];
 

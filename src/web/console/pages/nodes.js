@@ -6,15 +6,13 @@ import { findingsOf, followDiagnosis, processesOf } from '../diagnosis.js';
 import { fill, h } from '../dom.js';
 import { count, number } from '../format.js';
 import { membersOf, stateOfNode } from '../health.js';
-import { repeat } from '../live.js';
+import { REFRESH_MS, repeat } from '../live.js';
 import { followStore, storeFacts } from '../store.js';
 import { table } from '../table.js';
 import { findingList, stateMark } from '../marks.js';
 
 /** @typedef {import('../bodies.js').Cluster} Cluster */
 /** @typedef {import('../rows.js').Member} Member */
-
-const REFRESH_MS = 2000;
 
 /** Longest wait for the revision of another node. */
 const APPLIED_WITHIN_MS = 1500;
@@ -86,7 +84,8 @@ export function page({ signal }) {
  */
 function leadership({ leader, term, quorum, members, changing }) {
   const voters = count(members.filter(({ role }) => role === 'voter').length, 'voter');
-  const who = leader === null ? 'No node' : `Node ${leader}`;
+  const answering = members.filter(({ role, state }) => role === 'voter' && state !== 'unknown');
+  const who = leader === null || answering.length < quorum ? 'No node' : `Node ${leader}`;
   const change = changing ? ' A change of the members is under way.' : '';
   return `${who} leads in term ${number(term)}. For a majority, ${quorum} of ${voters} must answer.${change}`;
 }
@@ -111,8 +110,8 @@ async function withApplied(member, signal) {
 }
 
 /** @param {Member} member */
-function transfer({ id, state, isLoading, isStalled }) {
-  if (state !== 'follower' || isLoading || isStalled) {
+function transfer({ id, state, isLoading, isStalled, lacksMajority }) {
+  if (state !== 'follower' || isLoading || isStalled || lacksMajority) {
     return null;
   }
 

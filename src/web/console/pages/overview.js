@@ -1,12 +1,12 @@
 /** First screen: can everybody be reached, and if not, who and why. */
 import { reach, reachesAll } from '../access.js';
 import { cached, get } from '../api.js';
-import { curves } from '../curves.js';
+import { curves, missingCounts } from '../curves.js';
 import { asCard, followDiagnosis } from '../diagnosis.js';
 import { fact, failure, fill, h, link } from '../dom.js';
 import { number } from '../format.js';
 import { byKind, membersOf } from '../health.js';
-import { repeat } from '../live.js';
+import { REFRESH_MS, repeat } from '../live.js';
 import { followGateways, withoutServers } from '../losses.js';
 import { findingList, mark } from '../marks.js';
 import { readPushes } from '../pushes.js';
@@ -19,8 +19,6 @@ import { applicationRows, applicationTable } from './servers.js';
 /** @typedef {import('../bodies.js').Cluster} Cluster */
 /** @typedef {import('../bodies.js').Stats} Stats */
 
-const REFRESH_MS = 2000;
-
 /** Gateways on this page, and applications, the worst first. */
 const ROWS = 8;
 
@@ -32,6 +30,7 @@ export function page({ signal }) {
   const findings = h('ul', { class: 'findings' });
   const totals = h('dl', { class: 'totals' }, tiles(null));
   const rates = h('dl', { class: 'totals rates' }, curves(null));
+  const lacking = h('p', { class: 'facts' });
   const nodes = nodeTable();
   const storeLine = h('p', { class: 'facts' }, 'Loading …');
   const gateways = gatewayTable();
@@ -53,6 +52,7 @@ export function page({ signal }) {
   let hasMajority = true;
 
   function showTables() {
+    fill(lacking, pushes instanceof Error ? failure(pushes) : pushes && missingCounts(pushes, history.losses));
     if (cluster) {
       nodes.show(membersOf(cluster, processes));
     }
@@ -112,7 +112,8 @@ export function page({ signal }) {
   });
 
   const all = link(['gateways'], 'All gateways');
-  const content = [verdict, findings, totals, part('Pushes', rates), fleet, part('Gateways', gateways.element, all)];
+  const sent = part('Pushes', rates, lacking);
+  const content = [verdict, findings, totals, sent, fleet, part('Gateways', gateways.element, all)];
   return { title: 'Overview', content: [...content, ...directory, part('Latest events of gateways', events)] };
 }
 

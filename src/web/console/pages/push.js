@@ -105,9 +105,9 @@ export function page({ query, signal }) {
   }
 
   const client = testClient(signal, (user) => {
-    kind.value = 'user';
-    target.value = user;
-    choose();
+    if (kind.value === 'user') {
+      target.value ||= user;
+    }
   });
   choose();
   return { title: 'Push', content: [form, result, client] };
@@ -134,7 +134,10 @@ async function push(kind, target, body) {
     return change('POST', path`v1/users/${target}/push`, body);
   }
   if (kind === 'topic') {
-    return change('POST', path`v1/topics/${target}/push`, body);
+    return change('POST', path`v1/topics/${target}/push`, body).catch((error) => {
+      const isEmpty = error instanceof ApiError && error.code === 'offline' && !error.body.queued;
+      throw isEmpty ? new Error('Nobody subscribes to this topic. The test client can join it.') : error;
+    });
   }
 
   const all = can('read') ? /** @type {{ connections: number }} */ ((await cached('v1/stats')).body).connections : null;
@@ -215,7 +218,7 @@ function meaning(status) {
 
 /** @type {import('../app.js').PageFunction} */
 export function callPage({ query, signal }) {
-  const { fields, setReceiver, request } = callFields();
+  const { fields, setReceiver, offerUser, request } = callFields();
   const result = h('div', { role: 'status' });
   const go = h('button', { type: 'submit', class: 'main' }, 'Call');
   const giveUp = h('button', { type: 'button', hidden: true, onclick: () => waiting.abort() }, 'Give up');
@@ -245,7 +248,7 @@ export function callPage({ query, signal }) {
 
   const connection = query.get('connection');
   setReceiver(connection === null ? 'user' : 'connection', connection ?? query.get('user') ?? '');
-  return { title: 'Call', content: [form, result, testClient(signal, (user) => setReceiver('user', user))] };
+  return { title: 'Call', content: [form, result, testClient(signal, offerUser)] };
 }
 
 /** Inputs of a call. `request` reads all of them. */
@@ -280,6 +283,13 @@ function callFields() {
     choose();
   }
 
+  /** @param {string} user */
+  function offerUser(user) {
+    if (target.value === '') {
+      setReceiver('user', user);
+    }
+  }
+
   function request() {
     const ms = (/** @type {HTMLInputElement} */ input) => Math.round(input.valueAsNumber * 1000);
     const body = { event: event.value, data: parsed(data.value.trim() || 'null'), timeout_ms: ms(timeout) };
@@ -300,7 +310,7 @@ function callFields() {
     ...ofUser,
     field('Wait for the answer (seconds)', timeout),
   ];
-  return { fields, setReceiver, request };
+  return { fields, setReceiver, offerUser, request };
 }
 
 /**

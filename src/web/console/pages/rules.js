@@ -3,7 +3,7 @@ import { cached, change, get, path } from '../api.js';
 import { confirm } from '../confirm.js';
 import { findingsOf, followDiagnosis } from '../diagnosis.js';
 import { field, fill, h, name, plain, short } from '../dom.js';
-import { number } from '../format.js';
+import { number, separated } from '../format.js';
 import { findingList } from '../marks.js';
 import { followStore, storeFacts } from '../store.js';
 import { table } from '../table.js';
@@ -16,6 +16,8 @@ const LIMITS = /** @type {const} */ ([
   ['age_s', 'Age in seconds'],
   ['bytes', 'Bytes'],
 ]);
+
+const UNCONFIRMED = 'Seconds to confirm';
 
 /** @type {import('../app.js').PageFunction} */
 export function page({ signal }) {
@@ -36,50 +38,38 @@ export function page({ signal }) {
         kind: /** @type {const} */ ('number'),
         cell: (/** @type {Rule} */ rule) => number(rule[limit]),
       })),
+      { title: UNCONFIRMED, kind: 'number', cell: ({ unconfirmed_after_s: delay }) => (delay ? number(delay) : '–') },
       { title: 'Action', kind: 'action', cell: (rule) => actions(rule.name) },
     ],
   });
-
-  async function refresh() {
-    try {
-      all = /** @type {{ rules: Rule[] }} */ ((await cached('v1/message-rules', signal)).body).rules;
-      rules.show(all);
-    } catch (error) {
-      rules.fail(error);
-    }
-  }
-
-  /** @param {Promise<boolean>} done */
-  async function after(done) {
-    if (await done) {
-      await refresh();
-    }
-  }
 
   /** @param {string} id */
   function actions(id) {
     /** @type {(verb: string, ask: () => Promise<boolean>) => HTMLElement} */
     const button = (verb, ask) =>
-      h('button', { type: 'button', onclick: () => after(ask()), 'aria-label': `${verb} ${plain(id)}` }, verb);
+      h('button', { type: 'button', onclick: () => void ask(), 'aria-label': `${verb} ${plain(id)}` }, verb);
     const current = () => all.find((rule) => rule.name === id);
     return [button('Change', () => edit(current())), ' ', button('Remove', () => remove(id))];
   }
 
-  void refresh();
+  rules.follow(signal, async () => {
+    all = /** @type {{ rules: Rule[] }} */ ((await cached('v1/message-rules', signal)).body).rules;
+    return all;
+  });
   followStore(signal, (now) => fill(store, storeFacts(now)));
   followDiagnosis(signal, (diagnosis) => {
     const found = findingsOf(diagnosis, ({ subject }) => subject === 'store');
     fill(findings, findingList(found, false));
   });
 
-  const create = () => after(edit(undefined));
+  const create = () => void edit(undefined);
   const add = h('button', { type: 'button', class: 'main', onclick: create }, 'Create a rule …');
   return { title: 'Message rules', content: [findings, store, add, rules.element] };
 }
 
 /** @param {string[]} texts */
 function patterns(texts) {
-  return texts.length === 0 ? '–' : texts.flatMap((pattern, index) => [index > 0 && ', ', name(pattern)]);
+  return texts.length === 0 ? '–' : texts.map((pattern) => h('div', {}, name(pattern)));
 }
 
 /**
@@ -95,6 +85,7 @@ function edit(rule) {
   const limits = LIMITS.map(([limit, label]) =>
     field(label, h('input', { id: limit, name: limit, type: 'number', value: rule?.[limit], placeholder })),
   );
+  const delay = h('input', { id: 'delay', name: 'delay', type: 'number', min: 0, value: rule?.unconfirmed_after_s });
 
   return confirm({
     title: rule ? `Change the rule ${short(rule.name)}` : 'Create a rule',
@@ -102,9 +93,10 @@ function edit(rule) {
     verb: rule ? 'Save' : 'Create',
     fields: [
       !rule && field('Name', id),
-      field('Users', lines('users'), 'One pattern in each line, such as *'),
-      field('Topics', lines('topics'), 'One pattern in each line, such as room:*'),
+      field('Users', lines('users'), 'Patterns such as *, separated by commas or lines'),
+      field('Topics', lines('topics'), 'Patterns such as room:*, separated by commas or lines'),
       ...limits,
+      field(UNCONFIRMED, delay, 'Then an unconfirmed message to a user causes inbox.unconfirmed. Empty: never'),
     ],
     run: async (form) => {
       if (!rule) {
@@ -140,7 +132,9 @@ function changes(form, rule) {
   /** @type {Record<string, string[] | number>} */
   const body = {};
   for (const kind of /** @type {const} */ (['users', 'topics'])) {
-    const texts = String(form.get(kind)).split(/\r?\n/).filter(Boolean);
+    // A pattern that the rule has already may contain a comma.
+    const lines = String(form.get(kind)).split(/\r?\n/);
+    const texts = lines.flatMap((line) => (rule?.[kind].includes(line) ? line : separated(line)));
     if (texts.join('\n') !== rule?.[kind].join('\n')) {
       body[kind] = texts;
     }
@@ -149,6 +143,11 @@ function changes(form, rule) {
     if (form.get(limit) && Number(form.get(limit)) !== rule?.[limit]) {
       body[limit] = Number(form.get(limit));
     }
+  }
+
+  const delay = Number(form.get('delay'));
+  if (delay !== (rule?.unconfirmed_after_s ?? 0)) {
+    body.unconfirmed_after_s = delay;
   }
   return body;
 }

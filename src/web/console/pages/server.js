@@ -28,7 +28,7 @@ export function page({ names: [id = ''], signal }) {
   const events = h('ol', { class: 'events' });
   const latest = h('section', { hidden: true }, h('h2', {}, 'Latest events'), events);
   const connections = connectionList({ gateway: id }, 'It has no connections.', signal);
-  const served = h('section', { hidden: true }, h('h2', {}, 'Connections'), connections.element);
+  const served = h('section', { hidden: true }, h('h2', {}, 'Connections'), connections);
 
   /** @type {ServerList | Error | null} */
   let list = null;

@@ -3,6 +3,7 @@ import { can, reach, reachesAll } from '../access.js';
 import { ApiError, cached, get, path } from '../api.js';
 import { address, failure, field, fill, h, link, name } from '../dom.js';
 import { count, listed, number } from '../format.js';
+import { REFRESH_MS, repeat } from '../live.js';
 import { messageSection } from '../messages.js';
 import { pages, table } from '../table.js';
 
@@ -66,14 +67,10 @@ export function page({ names: [topic], query, signal }) {
   const note = h('p', { class: 'facts' }, `Up to ${LIMIT} topics, those with the most subscribers first.`);
 
   const search = new URLSearchParams({ limit: String(LIMIT), prefix });
-  const read = cached(`v1/topics?${search}`, signal);
-  read
-    .then(({ body }) => topics.show(/** @type {{ topics: Topic[] }} */ (body).topics))
-    .catch((error) => {
-      if (!signal.aborted) {
-        topics.fail(error);
-      }
-    });
+  topics.follow(signal, async () => {
+    const { body } = /** @type {{ body: { topics: Topic[] } }} */ (await cached(`v1/topics?${search}`, signal));
+    return body.topics;
+  });
 
   return {
     title: 'Topics',
@@ -97,6 +94,7 @@ function one(topic, signal) {
   ];
   const subscribers = pages(
     { caption: 'Subscribers', key: (row) => row.connection, empty: 'Nobody subscribes to it.', columns },
+    signal,
     async (cursor) => {
       const query = new URLSearchParams({ limit: '50', ...(cursor && { cursor }) });
       const { body } = /** @type {{ body: { members: Member[], next_cursor: string | null } }} */ (
@@ -106,26 +104,24 @@ function one(topic, signal) {
     },
   );
 
-  cached(path`v1/topics/${topic}`, signal)
-    .then(({ body }) => {
-      const {
-        connections,
-        gateways,
-        at_least: more,
-      } = /** @type {{ connections: number, gateways: string[], at_least: boolean }} */ (body);
-      const places = count(gateways.length, 'gateway or server', 'gateways or servers');
-      fill(facts, `${more ? 'At least ' : ''}${count(connections, 'subscriber')} at ${places}.`);
-    })
-    .catch((error) => {
-      if (!signal.aborted) {
-        fill(facts, failure(error));
-      }
-    });
+  void repeat(REFRESH_MS, signal, async () => fill(facts, await summary(topic, signal).catch(failure)));
 
   const push = can('push') && h('a', { class: 'button', href: address(['push'], { topic }) }, 'Push a test message');
   const messages = messageSection('topics', topic, signal);
   const buttons = h('div', { class: 'buttons' }, push);
-  return { title: topic, content: [facts, buttons, subscribers.element, memberSection(topic, signal), messages] };
+  return { title: topic, content: [facts, buttons, subscribers, memberSection(topic, signal), messages] };
+}
+
+/**
+ * @param {string} topic
+ * @param {AbortSignal} signal
+ */
+async function summary(topic, signal) {
+  const { body } = /** @type {{ body: { connections: number, gateways: string[], at_least: boolean } }} */ (
+    await cached(path`v1/topics/${topic}`, signal)
+  );
+  const places = count(body.gateways.length, 'gateway or server', 'gateways or servers');
+  return `${body.at_least ? 'At least ' : ''}${count(body.connections, 'subscriber')} at ${places}.`;
 }
 
 /**
@@ -157,7 +153,7 @@ function memberSection(topic, signal) {
 
   /** @type {import('../table.js').Column<string>[]} */
   const columns = [{ title: 'Member', kind: 'wide', cell: (user) => link(['users', user], name(user)) }];
-  const users = pages({ caption: 'Members', key: (user) => user, empty: 'No member is listed.', columns }, read);
-  section.append(users.element);
+  const empty = 'No member is listed.';
+  section.append(pages({ caption: 'Members', key: (user) => user, empty, columns }, signal, read));
   return section;
 }

@@ -4,7 +4,7 @@ import { cached, change, exact, get, path } from '../api.js';
 import { confirm } from '../confirm.js';
 import { address, failure, field, fill, h, link, name, short } from '../dom.js';
 import { count, number } from '../format.js';
-import { follow, repeat } from '../live.js';
+import { REFRESH_MS, follow, repeat } from '../live.js';
 import { messageSection } from '../messages.js';
 import { table } from '../table.js';
 import { changeColumns } from './changes.js';
@@ -24,9 +24,6 @@ const HISTORY = 200;
 
 /** Time in which several changes cause one refresh. */
 const TOGETHER_MS = 200;
-
-/** Time between two reads. The stream of changes has no subscriptions, bans or stalls. */
-const REFRESH_MS = 3000;
 
 const NOT_KNOWN = 'Not known.';
 
@@ -101,7 +98,7 @@ export function page({ names: [user = ''], signal }) {
     open = body.connections.length;
     fill(
       actions,
-      buttons(user, () => open, ban, refresh),
+      buttons(user, () => open, ban),
     );
     connections.show(body.connections);
     topics.show(subscribed);
@@ -112,7 +109,7 @@ export function page({ names: [user = ''], signal }) {
     topics.element.hidden = !body.online && !subscribed?.topics.length;
     similar.hidden = body.online || !reachesAll();
     if (!similar.hidden && !similar.hasChildNodes()) {
-      const { element } = connectionList({ search: user }, 'There is none.', signal);
+      const element = connectionList({ search: user }, 'There is none.', signal);
       similar.append(h('h2', {}, 'Online users whose ids begin like this'), element);
     }
   }
@@ -191,16 +188,10 @@ function topicSection() {
  * @param {string} user
  * @param {() => number} open current number of connections
  * @param {Ban | null} ban
- * @param {() => Promise<void>} refresh
  */
-function buttons(user, open, ban, refresh) {
-  const after = async (/** @type {Promise<boolean>} */ done) => {
-    if (await done) {
-      await refresh();
-    }
-  };
+function buttons(user, open, ban) {
   /** @type {(label: string, ask: () => Promise<boolean>) => HTMLElement} */
-  const button = (label, ask) => h('button', { type: 'button', onclick: () => after(ask()) }, label);
+  const button = (label, ask) => h('button', { type: 'button', onclick: () => void ask() }, label);
 
   const push = can('push') && h('a', { class: 'button', href: address(['push'], { user }) }, 'Push a test message');
   const call = can('push') && h('a', { class: 'button', href: address(['call'], { user }) }, 'Call the client');

@@ -65,7 +65,7 @@ export function disconnectButton(user, { id, device, gateway }) {
  */
 export function connectionList(filter, empty, signal) {
   const columns = connectionColumns(filter.gateway === undefined ? [] : ['gateway']);
-  return pages({ caption: 'Connections', key: (row) => row.id, empty, columns }, async (cursor) => {
+  return pages({ caption: 'Connections', key: (row) => row.id, empty, columns }, signal, async (cursor) => {
     const query = new URLSearchParams({ ...filter, limit: String(PAGE), cursor });
     const { body } = /** @type {{ body: import('../bodies.js').ConnectionList }} */ (
       await cached(`v1/connections?${query}`, signal)
@@ -97,7 +97,7 @@ export function page({ query, signal }) {
 
   const empty = search + device === '' ? 'Nobody is connected.' : 'No connection matches.';
   const exact = search !== '' && h('p', {}, link(['users', search], `Page of the user ${short(search)}`));
-  return { title: 'Users', content: [choose, exact, connectionList({ search, device }, empty, signal).element] };
+  return { title: 'Users', content: [choose, exact, connectionList({ search, device }, empty, signal)] };
 }
 
 /** Form that leads to the page of one user. */

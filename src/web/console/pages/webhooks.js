@@ -1,17 +1,14 @@
 /** Webhooks with their failures and dead letters. */
 import { cached, change, get, path, withoutErrno } from '../api.js';
 import { confirm } from '../confirm.js';
-import { checkbox, failure, field, fill, h, name } from '../dom.js';
+import { checkbox, field, h, name } from '../dom.js';
 import { ago, number, time } from '../format.js';
-import { repeat } from '../live.js';
 import { mark } from '../marks.js';
 import { secret } from '../secret.js';
 import { table } from '../table.js';
 
 /** @typedef {import('../bodies.js').WebhookStatus} Webhook */
 /** @typedef {{ event: object, at: string, attempts: number, error: string }} Letter */
-
-const REFRESH_MS = 3000;
 
 /** Choices of events, with their types. */
 const KINDS = {
@@ -20,12 +17,15 @@ const KINDS = {
   'gateways and servers': 'gateway.up,gateway.down,gateway.draining,gateway.undrained',
   topics: 'topic.joined,topic.left',
   'members of topics': 'member.joined,member.left,topic.occupied,topic.vacated',
+  'unconfirmed messages': 'inbox.unconfirmed',
 };
 
 /** @type {import('../app.js').PageFunction} */
 export function page({ signal }) {
   const letters = h('section', { 'aria-live': 'polite' });
   const made = h('div', { role: 'status' });
+  /** Ends the reads of the dead letters that are shown. */
+  let choosing = new AbortController();
   const webhooks = table({
     caption: 'Webhooks',
     key: (/** @type {Webhook} */ row) => row.id,
@@ -42,40 +42,30 @@ export function page({ signal }) {
 
   /** @param {Webhook} row */
   function deadButton({ id, dead }) {
-    const show = async () => {
-      try {
-        const body = /** @type {{ letters: Letter[] }} */ (await get(path`v1/webhooks/${id}/dead`, signal));
-        fill(letters, h('h2', {}, `Dead letters of ${id}`), letterTable(body.letters));
-      } catch (error) {
-        fill(letters, failure(error));
-      }
-    };
+    function show() {
+      choosing.abort();
+      choosing = new AbortController();
+      letters.replaceChildren(h('h2', {}, `Dead letters of ${id}`), letterTable(id, [signal, choosing.signal]));
+    }
     return h(
       'button',
-      { type: 'button', onclick: () => void show(), 'aria-label': `Show ${dead} dead letters of ${id}` },
+      { type: 'button', onclick: show, 'aria-label': `Show ${dead} dead letters of ${id}` },
       number(dead),
     );
   }
 
   /** @param {Webhook} row */
   function removeButton({ id }) {
-    const ask = () => void remove(id).then(refresh);
+    const ask = () => void remove(id);
     return h('button', { type: 'button', onclick: ask, 'aria-label': `Remove ${id}` }, 'Remove');
   }
 
-  async function refresh() {
-    try {
-      const { body } = /** @type {{ body: { webhooks: Webhook[] } }} */ (await cached('v1/webhooks', signal));
-      webhooks.show(body.webhooks);
-    } catch (error) {
-      if (!signal.aborted) {
-        webhooks.fail(error);
-      }
-    }
-  }
+  webhooks.follow(signal, async () => {
+    const { body } = /** @type {{ body: { webhooks: Webhook[] } }} */ (await cached('v1/webhooks', signal));
+    return body.webhooks;
+  });
 
-  void repeat(REFRESH_MS, signal, refresh);
-  const ask = () => void create((shown) => made.replaceChildren(shown)).then(refresh);
+  const ask = () => void create((shown) => made.replaceChildren(shown));
   const add = h('button', { type: 'button', class: 'main', onclick: ask }, 'Create a webhook …');
   return { title: 'Webhooks', content: [add, made, webhooks.element, letters] };
 }
@@ -145,8 +135,12 @@ function state({ failing, ended, paused, delivered, dead }) {
   return [mark('bad', text), h('br'), name(withoutErrno(failing.error))];
 }
 
-/** @param {Letter[]} rows */
-function letterTable(rows) {
+/**
+ * @param {string} id
+ * @param {AbortSignal[]} signals
+ */
+function letterTable(id, signals) {
+  const signal = AbortSignal.any(signals);
   const letters = table({
     caption: 'Dead letters',
     key: (/** @type {Letter} */ row) => JSON.stringify(row.event),
@@ -157,6 +151,9 @@ function letterTable(rows) {
       { title: 'Event', kind: 'wide', cell: (row) => h('code', {}, name(JSON.stringify(row.event))) },
     ],
   });
-  letters.show(rows);
+  letters.follow(signal, async () => {
+    const body = /** @type {{ letters: Letter[] }} */ (await get(path`v1/webhooks/${id}/dead`, signal));
+    return body.letters;
+  });
   return letters.element;
 }

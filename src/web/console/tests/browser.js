@@ -56,6 +56,12 @@ const commands = {
   click: (role, name) => page.getByRole(role, { name, exact: true }).first().click(),
   fill: (label, text) => page.getByLabel(label, { exact: true }).first().fill(text),
   select: (label, option) => page.getByLabel(label, { exact: true }).selectOption(option),
+  /** Values of all inputs that a selector finds. */
+  values: (selector) =>
+    page.locator(selector).evaluateAll((all) => all.map((one) => /** @type {HTMLInputElement} */ (one).value)),
+  /** Opens all collapsed parts. */
+  expand: () => page.locator('details').evaluateAll((all) => all.forEach((one) => one.toggleAttribute('open', true))),
+  back: () => page.goBack().then(() => null),
   press: (key) => page.keyboard.press(key),
   type: (text) => page.keyboard.type(text),
   /** Starts to note every text that an element has. */

@@ -66,6 +66,8 @@ class _RepeatedPushes(StreamPushes):
     """Pushes that go to the next stream after a refusal, if no later push can have passed."""
 
     paused_until = -math.inf
+    _limited: StreamPush | None = None
+    """Push above the rate. It waits for the earlier responses, which a close would lose."""
 
     @property
     def in_flight(self) -> dict[StreamPush, None]:
@@ -75,16 +77,31 @@ class _RepeatedPushes(StreamPushes):
     def sender(self) -> Stream | None:
         return self._sender if self.in_flight else None
 
+    def send(self) -> None:
+        if not self._limited:
+            super().send()
+
     def _settle(self, stream: Stream, entry: StreamPush, response: Response) -> None:
-        if isinstance(response, SwitchboardError) and stream is self._sender:
-            is_limited = response.status == 429 and entry is next(reversed(self.in_flight))
-            if is_limited:
-                self.paused_until = time.monotonic() + RETRY_AFTER
+        status = response.status if isinstance(response, SwitchboardError) and stream is self._sender else None
+        if status == 429 and entry is next(reversed(self.in_flight)):
+            self.paused_until = time.monotonic() + RETRY_AFTER
+            self._limited = entry
+        elif status == 503 and stream.must_move:
             # A process that stops refuses all further pushes.
-            if is_limited or (response.status == 503 and stream.must_move):
-                stream.close(str(response))
-                response = None
-        super()._settle(stream, entry, response)
+            self._repeat(stream, entry, str(response))
+        else:
+            super()._settle(stream, entry, response)
+
+        if self._limited and self._limited is next(iter(self.in_flight)):
+            self._repeat(stream, self._limited, "the key has reached its rate")
+
+    def _repeat(self, stream: Stream, entry: StreamPush, reason: str) -> None:
+        stream.close(reason)
+        super()._settle(stream, entry, None)
+
+    def _take_back_open(self) -> None:
+        self._limited = None
+        super()._take_back_open()
 
 
 class SenderLink:

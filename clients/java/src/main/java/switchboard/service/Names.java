@@ -85,9 +85,10 @@ final class Names {
 
     /** Name as one segment of a path, or as the value of a parameter. */
     static String segment(String name) {
+        String plainSigns = ".".equals(name) || "..".equals(name) ? "-_" : "-_.";
         StringBuilder encoded = new StringBuilder();
         for (byte unit : wellFormed(required(name)).getBytes(StandardCharsets.UTF_8)) {
-            if (unit == '-' || unit == '_' || unit > 0 && Character.isLetterOrDigit(unit)) {
+            if (unit > 0 && (Character.isLetterOrDigit(unit) || plainSigns.indexOf(unit) >= 0)) {
                 encoded.append((char) unit);
             } else {
                 encoded.append('%').append(HexFormat.of().withUpperCase().toHexDigits(unit));

@@ -275,6 +275,35 @@ public final class Service implements Sender, AutoCloseable {
         return bans(freshness.with("user", user), new ArrayList<>()).thenApply(bans -> bans.stream().findFirst());
     }
 
+    /** Reads the stored messages of a user. Each page of 1,000 has its own deadline. */
+    public CompletableFuture<Messages> userMessages(String user, MessageRange range) {
+        return messages(messagesPath("users", user), range, Messages.NONE);
+    }
+
+    /** Reads the stored messages of a topic. Each page of 1,000 has its own deadline. */
+    public CompletableFuture<Messages> topicMessages(String topic, MessageRange range) {
+        return messages(messagesPath("topics", topic), range, Messages.NONE);
+    }
+
+    /**
+     * Confirms the messages of a user up to the one with this position or ID, for all devices. An
+     * earlier one changes nothing.
+     */
+    public CompletableFuture<InboxState> confirmUserMessages(String user, String position) {
+        ObjectNode body = Json.object().put("position", Names.required(position));
+        return change("POST", messagesPath("users", user) + "/confirm", body, 0, InboxState::of);
+    }
+
+    /** Deletes the message with this position or ID. The result is false if there was none. */
+    public CompletableFuture<Boolean> deleteUserMessage(String user, String position) {
+        return remove(messagesPath("users", user) + "/" + Names.segment(position));
+    }
+
+    /** Deletes the message with this position or ID. The result is false if there was none. */
+    public CompletableFuture<Boolean> deleteTopicMessage(String topic, String position) {
+        return remove(messagesPath("topics", topic) + "/" + Names.segment(position));
+    }
+
     /** Creates or changes the rule with this name, and returns the rule with all its limits. */
     public CompletableFuture<MessageRule> setMessageRule(MessageRule rule) {
         return change("PUT", "/v1/message-rules/" + Names.segment(rule.name()), rule.body(), 0, MessageRule::of);
@@ -357,6 +386,19 @@ public final class Service implements Sender, AutoCloseable {
                     ? CompletableFuture.completedFuture(List.copyOf(bans))
                     : bans(query.with("cursor", cursor), bans);
         });
+    }
+
+    private CompletableFuture<Messages> messages(String path, MessageRange range, Messages earlier) {
+        return read(get(path + range.query()), Messages::of).thenCompose(page -> {
+            Messages all = earlier.joined(page, range.isBackwards());
+            return page.more() && page.messages().size() < range.wanted()
+                    ? messages(path, range.rest(page), all)
+                    : CompletableFuture.completedFuture(all);
+        });
+    }
+
+    private static String messagesPath(String kind, String name) {
+        return "/v1/" + kind + "/" + Names.segment(name) + "/messages";
     }
 
     private CompletableFuture<SubscriptionResult> changeTopics(String user, String verb, Collection<String> topics) {

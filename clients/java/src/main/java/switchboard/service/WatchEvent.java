@@ -12,10 +12,12 @@ import java.time.Instant;
  * @param oldestRevision end of a gap
  * @param cause in the {@code gateway.down} of a server: {@code closed}, {@code crashed},
  *     {@code cut_off} or {@code key_revoked}
+ * @param position in {@link #INBOX_UNCONFIRMED}: position of the newest overdue message
+ * @param count number of unconfirmed messages up to that position
  */
 public record WatchEvent(String type, String mark, long revision, long n, Instant at, String user, String connection,
         String gateway, long epoch, long granted, String device, String reason, String topic, JsonNode meta,
-        long metaVersion, long oldestRevision, String cause) {
+        long metaVersion, long oldestRevision, String cause, String position, long count) {
     /** Type for a new member of a topic with a {@link MemberRule}. */
     public static final String MEMBER_JOINED = "member.joined";
 
@@ -28,7 +30,18 @@ public record WatchEvent(String type, String mark, long revision, long n, Instan
     /** Type for a topic that has lost its last member. */
     public static final String TOPIC_VACATED = "topic.vacated";
 
+    /** Type for messages of an inbox that no client has confirmed in time. */
+    public static final String INBOX_UNCONFIRMED = "inbox.unconfirmed";
+
     private static final String COMPACTED = "compacted";
+
+    /** Event that is not about an inbox. */
+    public WatchEvent(String type, String mark, long revision, long n, Instant at, String user, String connection,
+            String gateway, long epoch, long granted, String device, String reason, String topic, JsonNode meta,
+            long metaVersion, long oldestRevision, String cause) {
+        this(type, mark, revision, n, at, user, connection, gateway, epoch, granted, device, reason, topic, meta,
+                metaVersion, oldestRevision, cause, null, 0);
+    }
 
     /** Whether changes are missing, so that you have to read the current state again. */
     public boolean isCompacted() {
@@ -50,6 +63,7 @@ public record WatchEvent(String type, String mark, long revision, long n, Instan
                 Json.time(line, "at"), Json.text(line, "user"), Json.text(line, "connection"),
                 Json.text(line, "gateway"), line.path("epoch").asLong(), line.path("granted").asLong(),
                 Json.text(line, "device"), Json.text(line, "reason"), Json.text(line, "topic"), line.get("meta"),
-                line.path("meta_version").asLong(), line.path("oldest_revision").asLong(), Json.text(line, "cause"));
+                line.path("meta_version").asLong(), line.path("oldest_revision").asLong(), Json.text(line, "cause"),
+                Json.text(line, "position"), line.path("count").asLong());
     }
 }

@@ -32,7 +32,7 @@ public final class WatchOptions {
         return after(Long.toString(revision));
     }
 
-    /** Only these types, at least one. The default is all but those of member rules. */
+    /** Only these types, at least one. The default is all but those of member rules and inboxes. */
     public WatchOptions types(String... types) {
         for (String type : Names.nonEmpty("types", List.of(types))) {
             Names.checked("types", type, 1, Names.NAME_BYTES_MAX);
