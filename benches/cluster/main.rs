@@ -26,6 +26,7 @@ mod gateways;
 mod growth;
 mod guard;
 mod handover;
+mod hosts;
 mod idle;
 mod lookups;
 mod members;
@@ -65,7 +66,7 @@ use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 41] = [
+const PARTS: [(&str, Part); 44] = [
     ("scale", |table| Box::pin(scale::run(table))),
     ("restart", |table| Box::pin(restart::run(table))),
     ("disk", |table| Box::pin(disk::run(table))),
@@ -98,6 +99,8 @@ const PARTS: [(&str, Part); 41] = [
     ("abuse", |table| Box::pin(abuse::run(table))),
     ("failover", |table| Box::pin(failover::run(table))),
     ("serve", |table| Box::pin(serve::run(table))),
+    ("hosts", |table| Box::pin(hosts::run(table))),
+    ("routes", |table| Box::pin(hosts::routes::run(table))),
     ("relay", |table| Box::pin(relay::run(table))),
     ("frozen", |table| Box::pin(frozen::run(table))),
     ("transfer", |table| Box::pin(transfer::run(table))),
@@ -108,6 +111,7 @@ const PARTS: [(&str, Part); 41] = [
     ("tls", |table| Box::pin(tls::run(table))),
     ("pusher", |table| Box::pin(pusher::run(table))),
     ("stored", |table| Box::pin(stored::run(table))),
+    ("inboxes", |table| Box::pin(stored::inboxes::run(table))),
     ("replicated", |table| {
         Box::pin(stored::replicated::run(table))
     }),

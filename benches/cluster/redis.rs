@@ -61,6 +61,16 @@ pub(crate) async fn sets(
     done as f64 / began.elapsed().as_secs_f64()
 }
 
+/// Sends one command over a new connection, and waits for an answer that is no error.
+pub(crate) async fn command(address: &str, words: &[&str]) {
+    let mut stream = connect(address).await;
+    let line = format!("{}\r\n", words.join(" "));
+    let sent = stream.write_all(line.as_bytes()).await;
+    sent.expect("Redis reads");
+    let first = stream.read_u8().await.expect("Redis answers");
+    assert_ne!(first, b'-', "Redis refuses {line}");
+}
+
 /// Answer to a `SET`.
 pub(crate) const OK: &[u8] = b"+OK\r\n";
 

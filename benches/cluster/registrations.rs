@@ -67,6 +67,15 @@ const BATCHED: LoadPattern = LoadPattern {
     target: 1.0,
 };
 
+/// Single registrations of many clients.
+const SINGLE: LoadPattern = LoadPattern {
+    name: "registrations, one by one from 64 clients",
+    callers: CLIENTS,
+    ops: 1,
+    in_flight: 1,
+    target: 0.4,
+};
+
 /// Measures the registrations per second in batches.
 pub(crate) async fn batched_rate(cluster: &Cluster) -> f64 {
     measure(&BATCHED, cluster, async || ()).await.rate
@@ -83,16 +92,21 @@ pub(crate) async fn in_batches(callers: &mut Vec<Caller>, count: usize) -> usize
     register(&BATCHED, callers, amount).await.0
 }
 
+/// Opens the sessions for [`one_by_one`].
+pub(crate) async fn clients(cluster: &Cluster) -> Vec<Caller> {
+    join_all((0..CLIENTS).map(|n| Caller::new(cluster, CLIENTS + n))).await
+}
+
+/// Measures the registrations per second, one at a time from each caller.
+pub(crate) async fn one_by_one(callers: &mut Vec<Caller>, time: Duration) -> f64 {
+    let began = Instant::now();
+    let count = register(&SINGLE, callers, Amount::Time(time)).await.0;
+    count as f64 / began.elapsed().as_secs_f64()
+}
+
 pub(crate) async fn run(table: &mut Table) {
-    let single = LoadPattern {
-        name: "registrations, one by one from 64 clients",
-        callers: CLIENTS,
-        ops: 1,
-        in_flight: 1,
-        target: 0.4,
-    };
     let mut bars = Vec::new();
-    for (way, label) in [(BATCHED, "batched"), (single, "one by one")] {
+    for (way, label) in [(BATCHED, "batched"), (SINGLE, "one by one")] {
         let cluster = Cluster::start().await;
         let (redis, redis_address) = (
             redis::start(&cluster.host(99), cluster.dir()).await,

@@ -10,7 +10,11 @@ const FAILED: &str = "FAILED";
 
 /// Table of results, printed at the end as Markdown.
 #[derive(Debug, Default)]
-pub(crate) struct Table(Vec<[String; 5]>);
+pub(crate) struct Table {
+    lines: Vec<[String; 5]>,
+    /// Start of the names of further lines.
+    prefix: &'static str,
+}
 
 /// Minimum or maximum for a good result.
 #[derive(Debug, Clone, Copy)]
@@ -24,6 +28,11 @@ pub(crate) enum Target {
 }
 
 impl Table {
+    /// Begins the names of further lines with this text.
+    pub(crate) fn set_prefix(&mut self, prefix: &'static str) {
+        self.prefix = prefix;
+    }
+
     /// Adds a line, and prints it at once. `beside` is the name of the floor or peer and its value,
     /// in the unit of `measured`.
     pub(crate) fn line(
@@ -47,7 +56,7 @@ impl Table {
             (format!("{name}: {}", shown(value)), format!("{times:.2}"))
         });
         let line = [
-            format!("{what}, {unit}"),
+            format!("{}{what}, {unit}", self.prefix),
             target,
             format!("{}{verdict}", shown(measured)),
             floor,
@@ -55,7 +64,7 @@ impl Table {
         ];
 
         println!("  {}", line.join(" | ").trim_end_matches([' ', '|']));
-        self.0.push(line);
+        self.lines.push(line);
     }
 
     /// Runs a measurement. If it panics, the table gets a line that says so, and the run goes on.
@@ -67,7 +76,8 @@ impl Table {
         let result = AssertUnwindSafe(measurement).catch_unwind().await.ok();
         if result.is_none() {
             println!("  {what}: {FAILED}");
-            self.0.push([what, "", FAILED, "", ""].map(str::to_owned));
+            self.lines
+                .push([what, "", FAILED, "", ""].map(str::to_owned));
         }
         result
     }
@@ -76,11 +86,13 @@ impl Table {
     pub(crate) async fn attempt_lines(&mut self, what: &str, measure: impl AsyncFnOnce(&mut Self)) {
         let mut lines = Self::default();
         self.attempt(what, measure(&mut lines)).await;
-        self.0.extend(lines.0);
+        self.lines.extend(lines.lines);
     }
 
     pub(crate) fn has_failures(&self) -> bool {
-        self.0.iter().any(|[_, _, measured, ..]| measured == FAILED)
+        self.lines
+            .iter()
+            .any(|[_, _, measured, ..]| measured == FAILED)
     }
 
     pub(crate) fn print(&self) {
@@ -93,7 +105,7 @@ impl Table {
         ]
         .map(str::to_owned);
         let rule = ["---", "--:", "--:", "---", "--:"].map(str::to_owned);
-        for line in [&head, &rule].into_iter().chain(&self.0) {
+        for line in [&head, &rule].into_iter().chain(&self.lines) {
             println!("| {} |", line.join(" | "));
         }
     }

@@ -22,9 +22,12 @@ const SETTLE: Duration = Duration::from_secs(3);
 
 /// Nodes and gateways of one build.
 pub(super) struct Build {
+    /// Separate gateways; none beside processes of `serve`.
     pub(super) gateways: Vec<Process>,
     pub(super) cluster: Cluster,
     program: PathBuf,
+    /// Name of the processes in `cluster`.
+    role: &'static str,
 }
 
 impl Build {
@@ -49,7 +52,22 @@ impl Build {
             gateways,
             cluster,
             program,
+            role: "node",
         }
+    }
+
+    async fn serving(program: PathBuf) -> Self {
+        Self {
+            gateways: Vec::new(),
+            cluster: Cluster::start_serving_of(program.clone()).await,
+            program,
+            role: "host",
+        }
+    }
+
+    /// The first or the second process that takes clients. Neither is the leader.
+    pub(super) fn gateway(&self, n: usize) -> &Process {
+        self.gateways.get(n).unwrap_or(&self.cluster.nodes[n])
     }
 
     /// Starts partial replicas until a follower has enough watches. Returns its process id, and
@@ -91,6 +109,14 @@ impl Builds {
         ])
     }
 
+    /// Starts three processes of `serve` for each build.
+    pub(super) async fn serving(other: &Path) -> Self {
+        Self([
+            Build::serving(program()).await,
+            Build::serving(other.to_owned()).await,
+        ])
+    }
+
     /// Prepares the same thing for each build.
     pub(super) async fn each<'a, T>(&'a self, prepare: impl AsyncFn(&'a Build) -> T) -> [T; 2] {
         [prepare(&self.0[0]).await, prepare(&self.0[1]).await]
@@ -125,7 +151,7 @@ impl Builds {
 
         let [own, other] = &self.0;
         for (role, processes) in [
-            ("node", [&own.cluster.nodes, &other.cluster.nodes]),
+            (own.role, [&own.cluster.nodes, &other.cluster.nodes]),
             ("gateway", [&own.gateways, &other.gateways]),
         ] {
             let [own, other] = processes.map(|processes| megabytes(processes));

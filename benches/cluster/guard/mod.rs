@@ -4,17 +4,19 @@
 mod builds;
 mod verdict;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::gateways::{Audience, BURST};
+use crate::peers::has_flag;
 use crate::processes::get;
 use crate::push::{CALLERS, Form, Receivers};
 use crate::realistic::servers::{Rooms, SESSIONS, Servers};
 use crate::registrations::{self, Caller};
+use crate::scale::wait_for_users;
 use crate::table::Table;
 use crate::usage::Usage;
 use crate::{streams, topics};
@@ -55,6 +57,11 @@ pub(crate) async fn run(table: &mut Table) {
         return;
     };
 
+    hosts(table, &other).await;
+    if has_flag("--hosts") {
+        return;
+    }
+
     let builds = Builds::start(&other, 2).await;
     at_rest(table, &builds).await;
     lookups_and_pushes(table, &builds).await;
@@ -65,6 +72,30 @@ pub(crate) async fn run(table: &mut Table) {
     churn(table, &Builds::start(&other, 2).await).await;
     batched_registrations(table, &Builds::start(&other, 0).await).await;
     joins(table, &Builds::start(&other, 0).await).await;
+}
+
+/// Compares three processes of `serve`.
+async fn hosts(table: &mut Table, other: &Path) {
+    let builds = Builds::serving(other).await;
+    table.set_prefix("serve: ");
+    at_rest(table, &builds).await;
+    lookups_and_pushes(table, &builds).await;
+    drop(builds);
+
+    let builds = Builds::serving(other).await;
+    let rooms = Rooms::of(MILLION as u64);
+    let fill = async |of: &Build| {
+        let mut servers = Servers::open(&of.cluster, None, rooms).await;
+        servers.fill().await;
+        for host in &of.cluster.nodes {
+            wait_for_users(&of.cluster, host, MILLION as u64).await;
+        }
+        servers
+    };
+    let _servers = builds.each(fill).await;
+    let when = "with a million connections and their topics";
+    builds.compare_memory(table, when).await;
+    table.set_prefix("");
 }
 
 async fn at_rest(table: &mut Table, builds: &Builds) {
@@ -89,7 +120,7 @@ async fn at_rest(table: &mut Table, builds: &Builds) {
 }
 
 async fn lookups_and_pushes(table: &mut Table, builds: &Builds) {
-    let gather = async |of: &Build| Receivers::gather(&of.gateways[0], &of.gateways[1]).await;
+    let gather = async |of: &Build| Receivers::gather(of.gateway(0), of.gateway(1)).await;
     let receivers = builds.each(gather).await;
 
     for (what, callers) in [("a lookup by one caller", 1), ("a lookup by 64", CALLERS)] {
@@ -109,7 +140,7 @@ async fn lookups_and_pushes(table: &mut Table, builds: &Builds) {
         ),
     ] {
         let push = async |n: usize| {
-            let api = &builds.0[n].gateways[0].api;
+            let api = &builds.0[n].gateway(0).api;
             receivers[n].flood(api, form, ROUND).await
         };
         builds.compare(table, what, push).await;
@@ -118,7 +149,7 @@ async fn lookups_and_pushes(table: &mut Table, builds: &Builds) {
 
 /// Looks one of the [`Receivers`] up for a round. Returns the number of answers.
 async fn look_up(build: &Build, user: usize) -> usize {
-    let url = format!("http://{}/v1/users/u{user}", build.gateways[0].api);
+    let url = format!("http://{}/v1/users/u{user}", build.gateway(0).api);
     let began = Instant::now();
 
     let mut count = 0;

@@ -48,6 +48,7 @@ struct Round {
 struct Figures {
     name: &'static str,
     cpu_us: f64,
+    wake_ups: f64,
     rate: f64,
     median_ms: f64,
     p99_ms: f64,
@@ -84,6 +85,57 @@ pub(crate) async fn run(table: &mut Table) {
         }
 
         measure(table, &cluster, &systems, size).await;
+    }
+}
+
+/// Measures lookups at a follower and at the leader of three hosts, beside the Redis with this
+/// address and process id.
+pub(crate) async fn at_hosts(table: &mut Table, cluster: &Cluster, redis: &str, redis_pid: u32) {
+    let size = limited(CONNECTIONS) as u64 / 10;
+    let mut caller = Caller::new(cluster, 0).await;
+    caller.register_exactly(size, 1000).await;
+    systems::fill_redis(redis, 1..size + 1).await;
+
+    let host = |name, position: usize| System {
+        name,
+        protocol: Protocol::Switchboard { is_cached: false },
+        address: cluster.nodes[position].api.clone(),
+        pids: cluster.nodes.iter().map(Process::pid).collect(),
+    };
+    let redis = System {
+        name: "Redis",
+        protocol: Protocol::Redis,
+        address: redis.to_owned(),
+        pids: vec![redis_pid],
+    };
+    let systems = [host("a follower", 0), host("the leader", 2), redis];
+
+    for (who, callers, ratio_max) in [("64 callers", CALLERS, 2.5), ("one caller", 1, 6.0)] {
+        let load = Load {
+            callers,
+            batch: 1,
+            are_online: true,
+            size,
+        };
+        let figures = in_turns(systems.iter().map(|system| (system, load))).await;
+        for own in &figures[..2] {
+            let what = format!("a lookup at {} by {who}: CPU time", own.name);
+            let beside = Some(("Redis", figures[2].cpu_us));
+            table.line(
+                &what,
+                "us",
+                Target::RatioAtMost(ratio_max),
+                own.cpu_us,
+                beside,
+            );
+            table.line(
+                "... wake-ups",
+                "count",
+                Target::None,
+                own.wake_ups,
+                Some(("Redis", figures[2].wake_ups)),
+            );
+        }
     }
 }
 
@@ -219,6 +271,7 @@ impl Figures {
         Self {
             name,
             cpu_us: middle(|round| round.usage.cpu_us),
+            wake_ups: middle(|round| round.usage.wake_ups),
             rate: middle(|round| 1e6 / round.usage.wait_us),
             median_ms: middle(|round| round.times.percentile_ms(0.5)),
             p99_ms: middle(|round| round.times.percentile_ms(0.99)),

@@ -102,12 +102,13 @@ pub(super) enum Callers {
     },
     /// 64 publishers of batches to NATS.
     Nats { address: String },
-    /// 64 callers in this process, with one push or call in a request. Unlike `wrk`, they know the
+    /// Callers in this process, with one push or call in a request. Unlike `wrk`, they know the
     /// request of each response.
     Single {
         address: String,
         protocol: Protocol,
         exchange: Exchange,
+        count: usize,
     },
     /// One caller with a batch every [`PACE`].
     Paced { address: String, protocol: Protocol },
@@ -179,7 +180,13 @@ impl Callers {
 
     /// 64 callers without pauses, which check each reply.
     pub(super) fn single(system: &System, exchange: Exchange) -> Self {
+        Self::counted(system, exchange, CALLERS)
+    }
+
+    /// Like [`Self::single`], with this number of callers.
+    pub(super) fn counted(system: &System, exchange: Exchange, count: usize) -> Self {
         Self::Single {
+            count,
             address: system.entrance.clone(),
             protocol: system.protocol,
             exchange,
@@ -215,7 +222,8 @@ impl Callers {
                 address,
                 protocol,
                 exchange,
-            } => send_singles(address, *protocol, *exchange, time).await,
+                count,
+            } => send_singles(address, *protocol, *exchange, *count, time).await,
             Self::Paced { address, protocol } => keep_pace(address, *protocol, time, clients).await,
             Self::NodeLibrary(library) => library.call(time, usize::MAX).await,
             Self::OwnServers(load) => load.run(time).await,
@@ -379,6 +387,7 @@ async fn send_singles(
     address: &str,
     protocol: Protocol,
     exchange: Exchange,
+    callers: usize,
     time: Duration,
 ) -> u64 {
     let (began, pushes, sent) = (Instant::now(), requests(protocol, 1), Cell::new(0));
@@ -395,7 +404,7 @@ async fn send_singles(
             }
         }
     };
-    join_all((0..CALLERS).map(send)).await;
+    join_all((0..callers).map(send)).await;
     sent.get() as u64
 }
 

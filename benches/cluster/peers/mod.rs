@@ -277,6 +277,41 @@ pub(crate) async fn run(table: &mut Table) {
     );
 }
 
+/// Measures single pushes at the host that has the clients, beside Nchan.
+pub(crate) async fn at_hosts(table: &mut Table, cluster: &Cluster) {
+    let Some(nchan) = servers::nchan(cluster).await else {
+        return;
+    };
+    let host = &cluster.nodes[0];
+    let own = System {
+        name: "Switchboard",
+        pids: cluster.nodes.iter().map(|process| process.pid()).collect(),
+        entrance: host.api.clone(),
+        exit_pid: host.pid(),
+        protocol: Protocol::Http,
+        clients: Clients::connect(&host.clients, Dialect::Switchboard).await,
+        _processes: Box::new(()),
+    };
+    let systems = [own, nchan].map(|system| Some(Rc::new(system)));
+
+    for (who, count, ratio_max) in [("64 callers", CALLERS, 1.3), ("one caller", 1, 1.5)] {
+        let all = contenders(&systems, |system| {
+            Callers::counted(system, Exchange::Push, count)
+        });
+        let costs = in_turns(Plan::of_flags(), who, all).await;
+
+        let what = format!("a single push by {who}: CPU time");
+        let beside = Some((costs[1].name, costs[1].cpu_us));
+        table.line(
+            &what,
+            "us",
+            Target::RatioAtMost(ratio_max),
+            costs[0].cpu_us,
+            beside,
+        );
+    }
+}
+
 async fn one_server(plan: Plan, report: &mut Report<'_>) {
     let (what, cluster) = ("one server", Cluster::start().await);
     let systems = [

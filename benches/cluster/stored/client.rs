@@ -54,6 +54,11 @@ impl Client {
         Self::request(address, n, &upgrade(address, query), "\r\n\r\n").await
     }
 
+    /// Sends a short text frame.
+    pub(super) async fn send(&mut self, text: &str) -> Option<()> {
+        self.stream.write_all(&masked(text.as_bytes())).await.ok()
+    }
+
     /// Passes text frames to `take` until it has enough, and answers pings. Returns `None` at the
     /// end of the connection.
     pub(super) async fn read(
@@ -78,10 +83,7 @@ impl Client {
                 .unwrap_or_default();
             at += header + length;
             if text.starts_with(r#"{"type":"ping""#) {
-                self.stream
-                    .write_all(&masked(br#"{"type":"pong"}"#))
-                    .await
-                    .ok()?;
+                self.send(r#"{"type":"pong"}"#).await?;
             } else if take(text).is_break() {
                 self.held.drain(..at);
                 return Some(());

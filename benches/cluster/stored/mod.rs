@@ -3,6 +3,7 @@
 
 mod client;
 mod idle;
+pub(crate) mod inboxes;
 mod jetstream;
 mod pushes;
 pub(crate) mod replicated;

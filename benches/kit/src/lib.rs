@@ -202,11 +202,38 @@ impl Cluster {
         flags: &[&str],
         environment: impl FnOnce(&Path) -> Vec<(String, String)>,
     ) -> Self {
-        let mut cluster = Self::empty(program(), arguments::PEER_PORT, environment);
+        Self::serve(program(), flags, environment).await
+    }
+
+    /// Like [`Self::start_serving`], with any build. The leader is the last of [`Self::nodes`],
+    /// because a read has another cost there.
+    pub async fn start_serving_of(program: PathBuf) -> Self {
+        let mut cluster = Self::serve(program, &["--insecure"], |_| Vec::new()).await;
+        let leader = poll(READY, async || {
+            for (position, host) in cluster.nodes.iter().enumerate() {
+                let leads = host.metric(&cluster.http, "switchboard_raft_is_leader");
+                if leads.await > 0.0 {
+                    return Some(position);
+                }
+            }
+            None
+        });
+
+        let leader = leader.await.expect("a host leads");
+        cluster.nodes.swap(leader, 2);
+        cluster
+    }
+
+    async fn serve(
+        program: PathBuf,
+        flags: &[&str],
+        environment: impl FnOnce(&Path) -> Vec<(String, String)>,
+    ) -> Self {
+        let mut cluster = Self::empty(program.clone(), arguments::PEER_PORT, environment);
         for id in 1..=3 {
             let arguments =
                 arguments::host(&cluster.ip(id), &cluster.data_dir(id), &cluster.peers());
-            let launch = cluster.member_launch(&format!("host-{id}"), &program(), arguments);
+            let launch = cluster.member_launch(&format!("host-{id}"), &program, arguments);
             let host = Process::start(launch.with_flags(flags)).await;
             cluster.nodes.push(host);
         }
