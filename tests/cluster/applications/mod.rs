@@ -31,6 +31,7 @@ async fn the_chat_starts_as_printed_and_keeps_rooms_and_users_apart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a second run of the same story: .ci/full browsers"]
 async fn the_chat_does_the_same_with_its_fastapi_back_end() {
     if CHAT_FASTAPI.folder().await.is_some() {
         follow_guide("chat.js", &CHAT, json!({ "backEnd": "fastapi" })).await;
@@ -38,6 +39,7 @@ async fn the_chat_does_the_same_with_its_fastapi_back_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "waits for outages: .ci/full browsers"]
 async fn the_streamed_answer_starts_as_printed_and_stays_whole_through_failures() {
     follow_guide("streaming.js", &STREAMING, json!({})).await;
 }

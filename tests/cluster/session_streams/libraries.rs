@@ -9,10 +9,16 @@ use switchboard_test_kit::{LAST_RELEASE, installed, released_program, skip_unsup
 use tokio::process::Command;
 
 use crate::harness::packages::{NODE_MODULES, Packages, project_file, run, run_program};
-use crate::harness::{Cluster, PROGRAM};
+use crate::harness::{Cluster, PROGRAM, effort};
 
 /// Time limit of a run of many cases. It only ends a hang, because each wait has its own deadline.
 const LIMIT: Duration = Duration::from_secs(300);
+
+/// Short forms of the suite's groups: a case for each subject.
+const MAIN_STEADY_CASES: &str = "workers welcome session filters repeats join leave queries \
+    late-broadcast newest-wins oldest-wins kick drain calls wrong-key apps members";
+const MAIN_FAULT_CASES: &str =
+    "unreachable abandoned-socket expired-pushes killed-carrier member-carrier shutdown";
 
 /// Cases of the gate for a released registry.
 const SHORT_CASES: &str = "welcome join newest-wins empty-cluster";
@@ -65,10 +71,17 @@ impl Library {
         SUITE.folder().await
     }
 
-    /// Runs a group of cases of the suite.
-    async fn pass_the_suite(&self, group: &str) {
+    /// Runs a group of cases of the suite. Node always runs all of them, and so tests their part in
+    /// the cluster. The short form of the other languages has the `main_cases`.
+    async fn pass_the_suite(&self, group: &str, main_cases: &str) {
+        let cases = if self.language == "node" {
+            group
+        } else {
+            effort(main_cases, group)
+        };
+
         if let Some(suite) = self.suite().await {
-            pass_cases(&suite, &["--server", self.server], group).await;
+            pass_cases(&suite, &["--server", self.server], cases).await;
         }
     }
 
@@ -255,17 +268,21 @@ macro_rules! black_box_tests {
     () => {
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn passes_the_black_box_suite_in_a_steady_cluster() {
-            LIBRARY.pass_the_suite("steady").await;
+            LIBRARY
+                .pass_the_suite("steady", super::MAIN_STEADY_CASES)
+                .await;
         }
 
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn passes_the_black_box_suite_without_a_majority() {
-            LIBRARY.pass_the_suite("minority").await;
+            LIBRARY.pass_the_suite("minority", "minority").await;
         }
 
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn passes_the_black_box_suite_under_faults() {
-            LIBRARY.pass_the_suite("faults").await;
+            LIBRARY
+                .pass_the_suite("faults", super::MAIN_FAULT_CASES)
+                .await;
         }
 
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
