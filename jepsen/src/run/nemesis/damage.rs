@@ -13,6 +13,7 @@ use switchboard_test_kit::StartError;
 
 use super::disk::END_WITHIN;
 use super::members::{REPLACED, regroup, settled};
+use super::stalls::unblock_log;
 use super::{Fault, FaultError, Need, choice};
 use crate::run::cluster::{Cluster, HarnessError, READY_WITHIN};
 
@@ -181,6 +182,7 @@ async fn corrupt(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultErr
             "the log of {name} is too short yet"
         )));
     };
+    unblock_log(cluster, &name)?;
     let said = match cluster.process(&name).start(READY_WITHIN).await {
         Err(StartError::Ended(_)) => cluster.process(&name).last_message(),
         Err(StartError::Failed(why)) => return Err(HarnessError(why).into()),
@@ -235,6 +237,7 @@ async fn damage_store(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, Fau
     cluster.claims.take(REPLACED, [name.clone()]);
     cluster.process(&name).kill().await?;
     let way = spoil(&file, rng).map_err(HarnessError::from)?;
+    unblock_log(cluster, &name)?;
     let is_rebuilt = match cluster.process(&name).start(READY_WITHIN).await {
         Err(StartError::Failed(why)) => return Err(HarnessError(why).into()),
         Err(StartError::Ended(_)) => false,

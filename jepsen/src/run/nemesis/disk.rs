@@ -6,7 +6,7 @@ use fastrand::Rng;
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 
-use super::stalls::LOG_FAMILY;
+use super::stalls::unblock_log;
 use super::{Fault, FaultError, Need, choice};
 use crate::run::cluster::{Cluster, HarnessError};
 
@@ -160,8 +160,7 @@ async fn error(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError
     let name = choice::node(cluster, rng).await?;
     let rule = ["fsync eio", "write eio"][rng.usize(..2)];
     cluster.claims.take(ERROR_FAMILY, [name.clone()]);
-    // The last words of the node need a reader.
-    cluster.shim(&name)?.obey(LOG_FAMILY, "")?;
+    unblock_log(cluster, &name)?;
     cluster.shim(&name)?.obey(ERROR_FAMILY, rule)?;
     let process = cluster.process(&name);
     let Some(status) = process.ended(END_WITHIN).await else {

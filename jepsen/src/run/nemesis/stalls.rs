@@ -39,7 +39,7 @@ pub(super) const LOG: Fault = Fault {
 };
 
 const FAMILY: &str = "stall";
-pub(super) const LOG_FAMILY: &str = "log";
+const LOG_FAMILY: &str = "log";
 
 /// Time that a stall lasts at least: the process has noticed it by then.
 const NOTICED_AFTER: Duration = Duration::from_secs(7);
@@ -69,6 +69,15 @@ async fn stop(cluster: &mut Cluster) -> Result<(), HarnessError> {
         cluster.shim(&name)?.obey(FAMILY, "")?;
     }
     cluster.revive(FAMILY).await
+}
+
+/// Lets a process write its log again, because its last message needs a reader.
+pub(super) fn unblock_log(cluster: &Cluster, name: &str) -> Result<(), HarnessError> {
+    // Only a shim blocks a log.
+    if let Ok(shim) = cluster.shim(name) {
+        shim.obey(LOG_FAMILY, "")?;
+    }
+    Ok(())
 }
 
 /// Gives all nodes and gateways a rule for their logs, and returns their names.

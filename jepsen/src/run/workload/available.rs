@@ -98,6 +98,9 @@ async fn probe(context: Context, probes: Arc<Probes>, gateways: Vec<String>) {
             || probes.clone().renew(),
         ))
     });
+    if !probes.is_gateway() {
+        kinds.push(Box::pin(probes.clone().keep_session()));
+    }
     for gateway in gateways.into_iter().filter(|gateway| *gateway != name) {
         let pair = probing(
             "push",

@@ -1,8 +1,7 @@
 //! Probes of one process: a registration, a renewal, a read and a push.
 
-use std::sync::Arc;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -16,7 +15,7 @@ use crate::run::client::{Service, Session, pause};
 use crate::run::cluster::Host;
 use crate::run::context::Context;
 
-/// Lease of the sessions for registrations at directory nodes. No fault lasts that long.
+/// Lease of the sessions for registrations at directory nodes. No single fault lasts that long.
 const LEASE: Duration = Duration::from_secs(60);
 
 /// Timeout of a push in ms, shorter than the wait of its client.
@@ -41,20 +40,19 @@ pub(super) struct Probes {
     context: Context,
     place: Host,
     service: Service,
-    session: OnceLock<Arc<Session>>,
+    session: Mutex<Option<Arc<Session>>>,
     count: AtomicU64,
 }
 
 impl Probes {
     pub(super) fn new(context: &Context, place: &Host) -> Self {
         let service = Service::of(context, [place.api.clone()]);
-        let (session, count) = (OnceLock::new(), AtomicU64::new(0));
         Self {
             context: context.clone(),
             place: place.clone(),
             service,
-            session,
-            count,
+            session: Mutex::default(),
+            count: AtomicU64::new(0),
         }
     }
 
@@ -82,11 +80,28 @@ impl Probes {
             &self.context.stop,
         )
         .await;
-        opened.is_some_and(|session| self.session.set(session).is_ok())
+        let Some(session) = opened else {
+            return false;
+        };
+
+        *self.session.lock().expect("no probe panics") = Some(session);
+        true
     }
 
-    fn session(&self) -> &Session {
-        self.session.get().expect("it was prepared")
+    /// Replaces the session of a directory node when it is over, until clients must stop. Several
+    /// faults in a row can outlast its lease.
+    pub(super) async fn keep_session(self: Arc<Self>) {
+        while !*self.context.stop.borrow() {
+            if self.session().is_over() {
+                self.prepare().await;
+            }
+            pause(LOOK_EVERY, &self.context.stop).await;
+        }
+    }
+
+    fn session(&self) -> Arc<Session> {
+        let session = self.session.lock().expect("no probe panics");
+        session.clone().expect("it was prepared")
     }
 
     /// Sends a linearizable lookup.
