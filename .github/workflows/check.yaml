@@ -85,6 +85,7 @@ jobs:
       matrix:
         part:
           - long
+          - suites
           - libraries
           - versions
           - interfaces
