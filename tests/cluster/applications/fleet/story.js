@@ -160,7 +160,8 @@ async function deployARevokedKey() {
   witnesses.ends.closed += 2;
   await run(manual.checkDeploy, 1);
 
-  const half = { reached: 20, online: 20, servers: 2 };
+  // A server whose key is refused welcomes no new client.
+  const half = { connected: 20, reached: 20, online: 20, servers: 2 };
   await witnesses.agree('wrong key', { ...LOCKED_OUT, ...half, findings: ['bad refused'], alerts: ['StreamsRefused'] });
   await explainAlice('offline', /Restart the servers with a valid key/);
   await webConsole.shows('servers', /Refused streams/);

@@ -82,7 +82,7 @@ export class Users {
     return this.#all.filter((user) => user.worker === worker).length;
   }
 
-  /** Numbers of users with an open socket, and of those who get the next push in time. */
+  /** Numbers of users with a welcomed socket, and of those who get the next push in time. */
   async experience() {
     const round = this.#nextRound;
     await Promise.race([this.#pushRound(), sleep(IN_TIME_MS)]);

@@ -9,7 +9,7 @@ import { json, run } from './shell.js';
 /** @import { Users } from './users.js' */
 
 const HEALTHY = {
-  /** Users with an open socket. */
+  /** Users with an open socket and a welcome. */
   connected: 40,
   /** Users who get their pushes in time. */
   reached: 40,
