@@ -1,4 +1,4 @@
-/** All cases by name, in three groups. The gate runs each group as a test of its own. */
+/** All cases by name, in three groups. Each group is a test of its own. */
 import * as balancers from './balancers.js';
 import * as calls from './calls.js';
 import * as carriers from './carriers.js';
