@@ -315,6 +315,11 @@ impl Outbox {
         self.phase.is_stalled()
     }
 
+    /// Whether the task of the socket writes the queued messages as soon as it runs.
+    pub(super) fn is_writable(&self) -> bool {
+        self.grant().is_some() && !self.is_resuming() && !self.is_stalled()
+    }
+
     pub(super) fn set_stalled(&mut self, is_stalled: bool) {
         self.phase.set_stalled(is_stalled);
     }

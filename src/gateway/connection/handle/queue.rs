@@ -10,6 +10,10 @@ use crate::connection::close_reason::CloseReason;
 use crate::connection::outbox::{self, EnqueueOutcome, Outbox, PushContent};
 use crate::delivery_results::AckTicket;
 
+/// Factor of the limits while the socket takes data. Its task may wait for a core while another
+/// thread adds a burst, and that is no fault of the client.
+const BURST_FACTOR: usize = 16;
+
 /// Outbox of a client while messages are added to it.
 #[derive(Debug)]
 pub(crate) struct OutboxWriter<'a> {
@@ -71,7 +75,14 @@ impl<'a> OutboxWriter<'a> {
             ..self.context.outbox_limits
         };
 
-        match self.outbox.push(self.epoch, content, ticket, limits) {
+        let is_burst = !self.fenced && self.outbox.is_writable() && !content.tail.is_volatile();
+        let room = if is_burst {
+            limits.times(BURST_FACTOR)
+        } else {
+            limits
+        };
+
+        match self.outbox.push(self.epoch, content, ticket, room) {
             EnqueueOutcome::Queued => TargetStatus::Written,
             // The sender has asked for this, so it is no failure.
             EnqueueOutcome::Dropped => {

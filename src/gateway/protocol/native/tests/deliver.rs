@@ -137,6 +137,20 @@ async fn a_client_that_does_not_read_is_closed_and_nobody_waits_for_it() {
 }
 
 #[tokio::test]
+async fn a_client_is_not_slow_because_its_task_has_not_run() {
+    let bench = Bench::start(|settings| settings.clients.outbox_messages_max = 4).await;
+    let (mut client, serial) = bench.welcomed("alice").await;
+
+    // The only thread enters the whole batch before the task of the socket runs.
+    let batch = vec![delivery(&bench, "m-1", "1", Ack::None, serial); 50];
+    bench.deliveries.deliver(&batch, || (), None).await;
+
+    for seq in 1..=50 {
+        assert_eq!(client.expect("push").await["seq"], seq);
+    }
+}
+
+#[tokio::test]
 async fn a_slow_client_is_cut_off_soon_and_unregistered() {
     let bench = Bench::start(|settings| {
         settings.clients.outbox_messages_max = 4;

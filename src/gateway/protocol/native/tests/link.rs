@@ -199,7 +199,7 @@ async fn each_message_of_a_batch_has_its_own_timeout() {
 
 #[tokio::test]
 async fn many_frames_at_once_do_not_make_a_client_slow_that_reads() {
-    let bench = Bench::start(|settings| settings.clients.outbox_messages_max = 256).await;
+    let bench = Bench::start(|settings| settings.clients.outbox_messages_max = 16).await;
     let (mut alice, serial) = bench.welcomed("alice").await;
     let one = [delivery(&bench, "m-1", "1", Ack::None, serial)];
     over_link(&bench, async |mut link| {
