@@ -16,6 +16,7 @@ mod destinations;
 mod dialer;
 mod proxies;
 mod refusals;
+mod request_body;
 mod serve;
 mod socket;
 mod takeover;

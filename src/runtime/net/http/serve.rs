@@ -29,6 +29,7 @@ use tower_service::Service;
 use super::activity::{ActivityTracker, ExceededTimeout, TrackedBody};
 use super::proxies::Proxies;
 use super::refusals;
+use super::request_body::{RequestBody, UnreadBody};
 use super::socket::{Socket, SocketPermit};
 use super::takeover::Takeover;
 use crate::lock::Lock;
@@ -367,8 +368,10 @@ async fn connection(
     let service = service_fn(|request: Request<Incoming>| {
         has_request.store(true, Ordering::Relaxed);
         activity.begin_request();
+        let (request, unread) = RequestBody::wrap(request);
         track(
             answer(request, &router, from, &listener, &limits),
+            unread,
             Arc::clone(&activity),
             &takeover,
             &limits,
@@ -428,6 +431,7 @@ async fn connection(
 /// and hyper never gets it.
 async fn track(
     answer: impl Future<Output = Response<Body>>,
+    unread: UnreadBody,
     activity: Arc<ActivityTracker>,
     slot: &Lock<Option<Takeover>>,
     limits: &ServeLimits,
@@ -438,9 +442,8 @@ async fn track(
         return pending().await;
     }
 
-    if let Some(is_draining) = &limits.is_draining
-        && *is_draining.borrow()
-    {
+    let is_draining = limits.is_draining.as_ref().is_some_and(|it| *it.borrow());
+    if is_draining || !unread.discard().await {
         // An upgrade has a value of its own.
         answer
             .headers_mut()
@@ -495,7 +498,7 @@ async fn tls_handshake(
 }
 
 fn answer<'r, R: Responder>(
-    mut request: Request<Incoming>,
+    mut request: Request<Body>,
     router: &'r R,
     from: SocketAddr,
     listener: &Arc<ListenerInfo>,
@@ -508,12 +511,12 @@ fn answer<'r, R: Responder>(
     let client = limits.proxies.client(from, request.headers());
     request.extensions_mut().insert(ConnectInfo(client));
     request.extensions_mut().insert(Arc::clone(listener));
-    Either::Right(router.respond(request.map(Body::new)))
+    Either::Right(router.respond(request))
 }
 
 /// Refuses requests that no handler should see. With several `Host` headers, or none, two servers
 /// can disagree about the target of a request.
-fn refuse(request: &Request<Incoming>, limits: &ServeLimits) -> Option<Response<Body>> {
+fn refuse(request: &Request<Body>, limits: &ServeLimits) -> Option<Response<Body>> {
     let uri = request.uri();
     let uri_bytes = uri
         .path_and_query()

@@ -411,6 +411,42 @@ async fn a_head_that_the_parser_refuses_gets_the_reason() {
 }
 
 #[tokio::test]
+async fn an_answer_before_the_body_keeps_the_connection_or_announces_the_close() {
+    let routes = Router::new().route("/", any(|| async { "no" }));
+    let server = Server::start(routes, ServeLimits::default()).await;
+    let answer_to = async |stream: &mut Stream, request: &str| {
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut answer = Vec::new();
+        while !answer.ends_with(b"\r\n\r\nno") {
+            let read = timeout(patience(), stream.read_buf(&mut answer)).await;
+            assert_ne!(read.unwrap().unwrap(), 0, "closed without an answer");
+        }
+        String::from_utf8(answer).unwrap()
+    };
+    let post = |rest: &str| format!("POST / HTTP/1.1\r\nHost: a\r\n{rest}");
+
+    for unfinished in [
+        "Content-Length: 2\r\n\r\n",
+        "Content-Length: 2\r\nExpect: 100-continue\r\n\r\n",
+        "Content-Length: 9000000\r\n\r\n{",
+        "Transfer-Encoding: chunked\r\n\r\n1\r\n{\r\n",
+    ] {
+        let mut stream = net::connect(&server.address).await.unwrap();
+        let answer = answer_to(&mut stream, &post(unfinished)).await;
+        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        assert!(answer.contains("connection: close"), "{answer}");
+    }
+
+    // The server takes several reads for this body.
+    let large = post(&format!("Content-Length: 40000\r\n\r\n{:40000}", ""));
+    let mut stream = net::connect(&server.address).await.unwrap();
+    let answer = answer_to(&mut stream, &large).await;
+    if !answer.contains("connection: close") {
+        answer_to(&mut stream, &post("\r\n")).await;
+    }
+}
+
+#[tokio::test]
 async fn a_slow_sender_of_headers_is_closed_and_others_are_served() {
     let server = Server::start(
         who(),
