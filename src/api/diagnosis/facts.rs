@@ -72,7 +72,9 @@ impl Facts {
 
     async fn read_once(source: &dyn Source) -> Self {
         let second_look = Deadline::after(SECOND_LOOK_AFTER);
-        let (mut cluster, processes, pushes, store, servers, webhooks) = tokio::join!(
+        let (earlier_sessions, mut cluster, processes, pushes, store, servers, webhooks) = tokio::join!(
+            biased;
+            read_sessions(source),
             read::<Cluster>(source, "/v1/cluster"),
             read::<ProcessList>(source, "/v1/cluster/processes"),
             read(source, "/v1/cluster/pushes"),
@@ -90,11 +92,15 @@ impl Facts {
                 *first = of_both_looks(first, second, &processes);
             }
         }
-        let sessions = read(source, "/v1/gateways?all_apps=true&consistency=cached").await;
+
+        let mut sessions = read_sessions(source).await;
+        if let (Ok(sessions), Ok(earlier)) = (&mut sessions, earlier_sessions) {
+            keep_expired(sessions, earlier);
+        }
 
         let mut facts = Self {
             cluster,
-            sessions: sessions.map(|list: Gateways| list.gateways),
+            sessions,
             processes,
             pushes,
             store,
@@ -217,6 +223,22 @@ impl Facts {
 
     pub(super) fn stall_of(&self, member: &Member) -> Option<StalledPart> {
         self.processes.stall_of(member.id)
+    }
+}
+
+async fn read_sessions(source: &dyn Source) -> Result<Vec<Gateway>, ReadError> {
+    let list: Gateways = read(source, "/v1/gateways?all_apps=true&consistency=cached").await?;
+    Ok(list.gateways)
+}
+
+/// Adds the silent gateways whose leases have ended during the survey. The reports of the nodes are
+/// older, and lack their loss.
+fn keep_expired(sessions: &mut Vec<Gateway>, earlier: Vec<Gateway>) {
+    for gateway in earlier {
+        let was_silent = gateway.carrier.is_none() && silence_ms(&gateway).is_some();
+        if was_silent && sessions.iter().all(|it| it.id != gateway.id) {
+            sessions.push(gateway);
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use super::*;
 
 const COMMAND: &str = "x`, so run `switchboard members remove b";
 
-fn lost(name: &str) -> Value {
+pub(super) fn lost(name: &str) -> Value {
     json!([{
         "name": name, "epoch": 7, "has_died": true, "age_ms": 30_000, "is_back": false,
         "connections": 1, "sampled": 1, "missing": 1,

@@ -10,7 +10,8 @@ use serde_json::json;
 use switchboard_runtime::clock::millis;
 use tokio::time::Instant;
 
-use super::{Diagnosis, Facts, ReadError, Source, healthy};
+use super::claims::lost;
+use super::{Diagnosis, Facts, ReadError, Source, healthy, parsed};
 
 const KILLED_MS: u64 = 10;
 
@@ -44,9 +45,9 @@ impl Source for Timeline<'_> {
     }
 }
 
-/// Titles of all findings of the diagnoses that begin at any time of a restart.
-async fn titles(facts_at: impl Fn(u64) -> Facts + Sync) -> Vec<String> {
-    let mut titles = BTreeSet::new();
+/// Diagnoses that begin at any time of a change.
+async fn diagnoses(facts_at: impl Fn(u64) -> Facts + Sync) -> Vec<Diagnosis> {
+    let mut diagnoses = Vec::new();
     let around_kill = 0..2 * KILLED_MS;
     for start_ms in around_kill.chain((0..2000).step_by(20)) {
         let source = Timeline {
@@ -54,9 +55,16 @@ async fn titles(facts_at: impl Fn(u64) -> Facts + Sync) -> Vec<String> {
             began: Instant::now(),
             offset_ms: AtomicU64::new(start_ms),
         };
-        let findings = Diagnosis::of(&Facts::read(&source).await).findings;
-        titles.extend(findings.into_iter().map(|finding| finding.title));
+        diagnoses.push(Diagnosis::of(&Facts::read(&source).await));
     }
+    diagnoses
+}
+
+/// Titles of all their findings.
+async fn titles(facts_at: impl Fn(u64) -> Facts + Sync) -> Vec<String> {
+    let diagnoses = diagnoses(facts_at).await;
+    let findings = diagnoses.into_iter().flat_map(|it| it.findings);
+    let titles: BTreeSet<_> = findings.map(|finding| finding.title).collect();
     titles.into_iter().collect()
 }
 
@@ -100,4 +108,23 @@ async fn a_report_that_stays_missing_is_a_finding() {
         ..healthy().with_dead(&[2])
     };
     assert_eq!(titles(unreachable).await, ["Results of pushes are missing"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_whose_lease_ends_during_the_survey_is_named() {
+    let frozen = |now_ms| {
+        if now_ms >= NOTICED_MS {
+            return healthy().with_report(1, &json!({ "lost_gateways": lost("gw-2") }));
+        }
+
+        let mut facts = healthy().with_session("gw-2", &json!({ "lease_remaining_ms": 1 }));
+        let process = parsed(json!({ "role": "gateway", "id": "gw-2" }));
+        facts.processes.processes.push(process);
+        facts
+    };
+
+    for diagnosis in diagnoses(frozen).await {
+        let names = Vec::from_iter(diagnosis.findings.iter().map(|it| it.name.as_deref()));
+        assert_eq!(names, [Some("gw-2")]);
+    }
 }
