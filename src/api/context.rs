@@ -24,6 +24,7 @@ use crate::backend::{
 };
 use crate::diagnosis::{Facts, ReadError};
 use crate::request_metrics::RequestMetrics;
+use crate::room_feeds::RoomFeeds;
 use crate::shared_reads::SharedReads;
 use crate::{ApiLimits, Backend, Error, telemetry, token_bucket};
 
@@ -115,6 +116,7 @@ pub(crate) struct ApiState {
     pub(crate) audit: Arc<AuditLog>,
     /// Refused session streams. A gateway shares them with its carrier.
     pub(crate) stream_refusals: Arc<StreamRefusals>,
+    pub(crate) room_feeds: RoomFeeds,
     pub(crate) surveys: Surveys,
     /// Limits the log lines about failed pushes of goim's services.
     pub(crate) goim_failures: Arc<LogThrottle>,
@@ -152,6 +154,7 @@ impl Api {
             event_rates: Arc::default(),
             audit: Arc::new(AuditLog::new(&info.role, &info.id)),
             stream_refusals: stream_refusals.unwrap_or_default(),
+            room_feeds: RoomFeeds::default(),
             surveys: Surveys::default(),
             goim_failures: Arc::default(),
             description: OnceLock::new(),

@@ -56,6 +56,10 @@ impl Error {
         self.status
     }
 
+    pub(super) fn is_temporary(&self) -> bool {
+        self.body.error.temporary
+    }
+
     pub(super) fn message(&self) -> &str {
         &self.body.error.message
     }

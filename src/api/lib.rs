@@ -39,6 +39,7 @@ mod policy;
 mod process_metrics;
 pub mod pusher;
 mod request_metrics;
+mod room_feeds;
 mod route;
 mod router;
 mod routes;

@@ -62,6 +62,9 @@ pub const FORMAT_15: u8 = 15;
 /// Format with events about unconfirmed messages, and rules that ask for them.
 pub const FORMAT_16: u8 = 16;
 
+/// Format in which members have the order of their arrivals.
+pub const FORMAT_17: u8 = 17;
+
 /// Entry of the replicated log, with commands of many gateways. They are applied in order, and all
 /// have the index of the entry as their revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -285,6 +288,7 @@ impl Command {
     /// Log format that the command needs.
     pub fn format(&self) -> u8 {
         match self {
+            Self::Member(MemberCommand::BeginOrder) => FORMAT_17,
             Self::ReportInboxes(_) => FORMAT_16,
             Self::Rule(RuleCommand::Put { rule, .. }) if rule.unconfirmed_after_s.is_some() => {
                 FORMAT_16

@@ -70,8 +70,8 @@ pub use audit::AuditRecord;
 pub use command::{
     Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORMAT_3, FORMAT_4, FORMAT_5,
     FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, FORMAT_10, FORMAT_11, FORMAT_12, FORMAT_13, FORMAT_14,
-    FORMAT_15, FORMAT_16, GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason,
-    Register, Release, UrlOwner, Whom,
+    FORMAT_15, FORMAT_16, FORMAT_17, GatewayAddresses, Handover, Op, OpenSession, Per, Policy,
+    Reason, Register, Release, UrlOwner, Whom,
 };
 pub use connection_map::ConnectionMap;
 pub use ids::{ConnectionId, Epoch, NotAConnectionId, Revision, Serial};

@@ -14,7 +14,7 @@
 //! 7. contests by user, then the connections in them by id
 //! 8. topics, memberships, outboxes by app
 //! 9. the store of messages, rules by app, and the mark of a state without apps
-//! 10. member rules, the reports of sessions, present members by topic, absent ones by user
+//! 10. member rules, reports, the latest rank, present members by topic, absent ones by user
 //! 11. the progress of the embedded store
 //! 12. the names of webhooks by number, and their pause
 //! 13. an end with the number of records
@@ -39,7 +39,7 @@ use super::audit::AuditRecord;
 use super::bans::BanEntry;
 use super::command::{
     FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_8, FORMAT_9, FORMAT_11, FORMAT_12, FORMAT_14,
-    FORMAT_15, FORMAT_16, Reason,
+    FORMAT_15, FORMAT_16, FORMAT_17, Reason,
 };
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::keys::{ApiKey, KeyHash};
@@ -60,7 +60,7 @@ pub(super) const MAGIC: &[u8; 8] = b"SWBDSNAP";
 
 /// Newest format. A state that does not need this format is written in an older one, which earlier
 /// releases read.
-pub(super) const FORMAT: u32 = FORMAT_16 as u32;
+pub(super) const FORMAT: u32 = FORMAT_17 as u32;
 
 /// Oldest readable format.
 const FORMAT_OLDEST: u32 = FORMAT_3 as u32;
@@ -259,6 +259,7 @@ impl Record<'_> {
             Self::Rules(of_app) if of_app.report_delays().next().is_some() => FORMAT_16,
             Self::Store(_) | Self::Rules(_) | Self::BeforeApps => FORMAT_9,
             Self::Attachment(_) => FORMAT_11,
+            Self::Member(record) if record.is_of_order() => FORMAT_17,
             Self::Member(_) => FORMAT_12,
             Self::StoreProgress(_) => FORMAT_14,
             Self::WebhookName { .. } | Self::WebhooksPaused { .. } => FORMAT_15,

@@ -166,6 +166,33 @@ pub enum Answer {
     Memberships(Box<MembershipPage>),
     /// To `Unreported`: names of gateways, in order.
     Unreported(Vec<Arc<str>>),
+    /// To `Rooms`.
+    Rooms(RoomLists),
+}
+
+/// Members of topics at one revision.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoomLists {
+    /// Revision of the read.
+    pub revision: Revision,
+    /// Results for the first of the requested topics, at least one.
+    pub rooms: Vec<RoomList>,
+}
+
+/// Members of one topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RoomList {
+    /// Users without their app, the oldest member first.
+    Users(Vec<String>),
+    /// No member rule covers the topic.
+    NoRule,
+    /// The topic has more than [`RoomList::USERS_MAX`] members.
+    TooLarge,
+}
+
+impl RoomList {
+    /// Most users in a list. Each arrival is an event for every other member.
+    pub const USERS_MAX: usize = 1000;
 }
 
 /// Page of the topics that have one user as a member.

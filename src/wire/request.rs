@@ -171,6 +171,9 @@ pub enum DirectoryRequest {
     },
     /// Ends the pause of the webhooks of a restored cluster. Answered with `Changed`.
     ResumeWebhooks,
+    /// Lists the members of these stored topics in the order of their arrivals, by a linearizable
+    /// read.
+    Rooms(Vec<Arc<str>>),
 }
 
 /// Requested change of a message rule or of the store.

@@ -237,7 +237,7 @@ pub(crate) const GATEWAY_ARROWS: [(&str, &[&str]); 29] = [
 ];
 
 /// Parts of `src/api/` that each part may import.
-pub(crate) const API_ARROWS: [(&str, &[&str]); 37] = [
+pub(crate) const API_ARROWS: [(&str, &[&str]); 38] = [
     ("answer", &[]),
     ("metric_table", &[]),
     ("gauge_sets", &["metric_table"]),
@@ -268,6 +268,8 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 37] = [
     ),
     ("request_metrics", &["telemetry"]),
     ("console", &["backend", "error"]),
+    ("marks", &["error"]),
+    ("room_feeds", &["backend", "marks"]),
     (
         "context",
         &[
@@ -276,12 +278,12 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 37] = [
             "error",
             "limits",
             "request_metrics",
+            "room_feeds",
             "shared_reads",
             "telemetry",
             "token_bucket",
         ],
     ),
-    ("marks", &["error"]),
     (
         "pusher",
         &["app_metrics", "backend", "webhook_sender", "telemetry"],
@@ -379,9 +381,11 @@ pub(crate) const API_ARROWS: [(&str, &[&str]); 37] = [
             "context",
             "error",
             "extract",
+            "marks",
             "middleware",
             "policy",
             "pusher",
+            "room_feeds",
             "route",
             "routes",
             "rule",

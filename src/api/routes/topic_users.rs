@@ -61,12 +61,16 @@ fn check_covered(rules: &MemberRules, topic: &str) -> Result<(), Error> {
     if rules.covers(topic) {
         return Ok(());
     }
+    Err(no_rule(topic))
+}
 
+/// Error for a stored topic whose members the directory does not record.
+pub(crate) fn no_rule(topic: &str) -> Error {
     let why = format!(
         "no member rule covers the topic {:?}; add one with `switchboard member-rules set`",
         scope::bare(topic)
     );
-    Err(Error::new(ErrorCode::Conflict, why))
+    Error::new(ErrorCode::Conflict, why)
 }
 
 fn page(

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use axum::response::Response;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, SplitSink, SplitStream};
 use futures_util::{FutureExt, StreamExt};
@@ -28,6 +29,7 @@ use super::ending::{AttachmentState, EndRequest, EndedStream, attachment_state};
 use super::frames::{self, CLOSE_WITHIN, CloseReason, HEARTBEAT, Head, Incoming, Socket};
 use super::open_requests::OpenRequests;
 use super::pushes::Pushes;
+use super::rooms::Rooms;
 use crate::Error;
 use crate::extract::body_budget;
 use crate::extract::validity::Validity;
@@ -157,10 +159,11 @@ impl<'a> AttachedStream<'a> {
         } = self.peer;
         let open = OpenRequests::new(api, &caller.tenant);
         let pushes = Pushes::new(api, caller, &open, self.stream(), Some(&self.process));
+        let rooms = Rooms::new(api, &caller.tenant, &self.place.stream);
 
         // A `select!` would poll all parts for each frame.
         let mut parts = FuturesUnordered::from_iter([
-            self.read(source, &pushes).boxed(),
+            self.read(source, &pushes, &rooms).boxed(),
             self.write(sink).map(|never| match never {}).boxed(),
             self.send_heartbeats(&open).boxed(),
             self.tick().map(|never| match never {}).boxed(),
@@ -169,6 +172,7 @@ impl<'a> AttachedStream<'a> {
                 .map(|never| match never {})
                 .boxed(),
             pushes.run().map(|never| match never {}).boxed(),
+            rooms.read_lists().map(|never| match never {}).boxed(),
             stop.cancelled().map(|()| CloseReason::Stopping).boxed(),
         ]);
 
@@ -180,7 +184,12 @@ impl<'a> AttachedStream<'a> {
         })
     }
 
-    async fn read(&self, source: &mut SplitStream<Socket>, pushes: &Pushes<'_>) -> CloseReason {
+    async fn read(
+        &self,
+        source: &mut SplitStream<Socket>,
+        pushes: &Pushes<'_>,
+        rooms: &Rooms<'_>,
+    ) -> CloseReason {
         let mut requests = FuturesUnordered::new();
         loop {
             let message = tokio::select! {
@@ -191,7 +200,7 @@ impl<'a> AttachedStream<'a> {
             let taken = message.and_then(|message| {
                 self.is_confirmed.store(true, Ordering::Relaxed);
                 for head in message.heads()? {
-                    if let Some(request) = self.handle_frame(&head, &message, pushes)? {
+                    if let Some(request) = self.handle_frame(&head, &message, pushes, rooms)? {
                         requests.push(request);
                     }
                 }
@@ -209,6 +218,7 @@ impl<'a> AttachedStream<'a> {
         head: &Head<'_>,
         frame: &Incoming,
         pushes: &Pushes<'_>,
+        rooms: &Rooms<'_>,
     ) -> Result<Option<BoxFuture<'_, ()>>, CloseReason> {
         if let Some(clock_ms) = head.clock {
             pushes.observe_clock(clock_ms);
@@ -223,6 +233,7 @@ impl<'a> AttachedStream<'a> {
                     .settle(head.re()?, Some(body.unwrap_or_default()));
             }
             "ack" => self.stream().acknowledge(head.seq()?),
+            "unwatch" => rooms.unwatch(head.watch()?),
             // The frames above get no response, so only the others could grow the queue.
             _ if self.stream().is_overrun() => {
                 return Err(CloseReason::Violation(
@@ -234,6 +245,11 @@ impl<'a> AttachedStream<'a> {
                 let id = head.id()?;
                 let response = self.sync(head.body(), frame.json.len());
                 return Ok(Some(self.respond(id, response)));
+            }
+            "watch" => {
+                let id = head.id()?;
+                let begun = head.body().and_then(|request| rooms.watch(&request));
+                self.send_response(id, begun.map(|()| StatusCode::NO_CONTENT.into_response()));
             }
             "end" => return Ok(Some(self.respond(head.id()?, self.end(head.body())))),
             kind => {

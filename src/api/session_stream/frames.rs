@@ -118,6 +118,7 @@ pub(super) struct Head<'a> {
     id: Option<u64>,
     re: Option<u64>,
     seq: Option<u64>,
+    watch: Option<u64>,
     /// Monotonic clock of the process when it has written the frame, in ms.
     pub(super) clock: Option<u64>,
     /// That clock when a push was asked for.
@@ -186,6 +187,10 @@ impl<'a> Head<'a> {
 
     pub(super) fn seq(&self) -> Result<u64, CloseReason> {
         self.needs("seq", self.seq)
+    }
+
+    pub(super) fn watch(&self) -> Result<u64, CloseReason> {
+        self.needs("watch", self.watch)
     }
 
     fn needs(&self, name: &str, number: Option<u64>) -> Result<u64, CloseReason> {

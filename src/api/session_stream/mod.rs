@@ -8,6 +8,7 @@
 //! - `path` finds out whether a closed stream shows the end of its process
 //! - `service` serves a stream without a session, whose responses wait in an `outbox`
 //! - `pushes` and `lookups` carry out these requests, and `open_requests` limits them
+//! - `rooms` tells a process the members of the rooms that it watches
 //!
 //! Senders reach the process through [`switchboard_push::carrier`].
 
@@ -22,6 +23,7 @@ mod outbox;
 mod path;
 mod pushes;
 mod refusals;
+mod rooms;
 mod service;
 
 use std::sync::Arc;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
+use super::table::Rank;
 use crate::ids::Revision;
 
 /// Estimated memory of an absence with its name, in bytes.
@@ -44,7 +45,7 @@ pub(super) struct Absences {
 
 #[derive(Debug, Clone, Default)]
 struct AppAbsences {
-    by_name: OrdMap<Arc<str>, Absence>,
+    by_name: OrdMap<Arc<str>, (Absence, Rank)>,
     queues: OrdSet<QueueEntry>,
 }
 
@@ -63,29 +64,30 @@ impl AppAbsences {
 
 impl Absences {
     /// Adds the absence of a member that has none.
-    pub(super) fn begin(&mut self, app: &str, name: &str, absence: Absence) {
+    pub(super) fn begin(&mut self, app: &str, name: &str, absence: Absence, rank: Rank) {
         let name: Arc<str> = name.into();
         let of_app = self.by_app.entry(app.into()).or_default();
 
         of_app.queues.insert((absence, Arc::clone(&name)));
-        of_app.by_name.insert(name, absence);
+        of_app.by_name.insert(name, (absence, rank));
         self.latest = Some(absence.since);
     }
 
-    /// Removes the absence of a member. Returns whether there was one.
-    pub(super) fn end(&mut self, app: &str, name: &str) -> bool {
-        let Some(of_app) = self.by_app.get_mut(app) else {
-            return false;
-        };
-        let Some((name, absence)) = of_app.by_name.remove_with_key(name) else {
-            return false;
-        };
+    /// Removes the absence of a member. Returns its rank, if it was absent.
+    pub(super) fn end(&mut self, app: &str, name: &str) -> Option<Rank> {
+        let of_app = self.by_app.get_mut(app)?;
+        let (name, (absence, rank)) = of_app.by_name.remove_with_key(name)?;
 
         of_app.queues.remove(&(absence, name));
         if of_app.by_name.is_empty() {
             self.by_app.remove(app);
         }
-        true
+        Some(rank)
+    }
+
+    /// Rank of an absent member.
+    pub(super) fn rank(&self, app: &str, name: &str) -> Option<Rank> {
+        Some(self.by_app.get(app)?.by_name.get(name)?.1)
     }
 
     /// Oldest absence of each queue, with its app.
@@ -119,10 +121,10 @@ impl Absences {
     }
 
     /// App and name of each absence, in this order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str, Absence)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str, Absence, Rank)> {
         self.by_app.iter().flat_map(|(app, of_app)| {
             let all = of_app.by_name.iter();
-            all.map(move |(name, absence)| (&**app, &**name, *absence))
+            all.map(move |(name, (absence, rank))| (&**app, &**name, *absence, *rank))
         })
     }
 
@@ -142,7 +144,9 @@ impl Absences {
     /// Checks that each absence is in its queue.
     pub(super) fn check(&self) -> Result<(), String> {
         for (app, AppAbsences { by_name, queues }) in &self.by_app {
-            let is_known = |(absence, name): &QueueEntry| by_name.get(name) == Some(absence);
+            let is_known = |(absence, name): &QueueEntry| {
+                by_name.get(name).is_some_and(|(known, _)| known == absence)
+            };
             if queues.is_empty() || queues.len() != by_name.len() || !queues.iter().all(is_known) {
                 return Err(format!(
                     "the absences of app {app:?} differ from their queues"

@@ -27,6 +27,17 @@ impl Directory {
             .users(app.unwrap_or_default(), topic, after.unwrap_or_default())
     }
 
+    /// Members of a topic in the order of their arrivals; `None` if it has more than `max`. Those
+    /// without a rank come first, by name.
+    pub fn users_by_arrival(&self, stored_topic: &str, max: usize) -> Option<Vec<String>> {
+        let (app, topic) = scope::split(stored_topic);
+        let ranked = self.rule_members.ranked(app.unwrap_or_default(), topic);
+        let mut ranked = Vec::from_iter(ranked.take(max + 1));
+
+        ranked.sort_unstable();
+        (ranked.len() <= max).then(|| ranked.into_iter().map(|(_, user)| user).collect())
+    }
+
     /// Stored names of the topics of which a user is a member, in order.
     pub fn topics_of_member(&self, stored_user: &str) -> Vec<Arc<str>> {
         let (app, user) = scope::split(stored_user);

@@ -6,7 +6,7 @@
 //! - Memberships of Pusher's [`presence`] channels are copied to all gateways. Their grace begins
 //!   with the end of their session.
 //! - Memberships of [`rules`] stay in the nodes. Their grace begins when their last session leaves
-//!   them, or is released after its end.
+//!   them, or is released after its end. Their *ranks* give the order of their arrivals.
 
 pub(super) mod absences;
 mod key;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::FORMAT_12;
+use crate::command::{FORMAT_12, FORMAT_17};
 use crate::ids::{Epoch, Revision};
 use crate::limits::{APP_ID_BYTES_MAX, EXCEPTED_APPS_MAX, MEMBER_SLICE_MAX, SHARES};
 use crate::rules::RuleRefused;
@@ -67,6 +67,8 @@ pub enum MemberCommand {
         /// Maximum number of members in this slice.
         limit: u32,
     },
+    /// Raises the format, so that further members get ranks. Existing ones keep the rank 0.
+    BeginOrder,
 }
 
 /// Arrival or departure of a member, in the whole cluster.
@@ -86,6 +88,11 @@ impl Directory {
     /// Whether an absence began with the latest entry.
     pub fn has_new_absences(&self) -> bool {
         self.rule_members.absences.latest == Some(self.revision)
+    }
+
+    /// Whether new members get ranks.
+    pub fn has_member_order(&self) -> bool {
+        self.newest_format >= FORMAT_17
     }
 
     /// Next [`MemberCommand::Release`] of each ended session with memberships.
@@ -145,6 +152,7 @@ impl Directory {
                 up_to,
                 limit,
             } => self.expire_members(app, *grace_ms, *up_to, *limit),
+            MemberCommand::BeginOrder => false,
         })
     }
 
@@ -194,8 +202,9 @@ impl Directory {
         }
 
         let key = MemberKey::of(member);
+        let is_ranked = self.has_member_order();
         self.rule_members
-            .join(member.app, &key, epoch, &mut self.member_events)
+            .join(member.app, &key, epoch, is_ranked, &mut self.member_events)
     }
 
     /// Removes a membership from a session. Returns whether the session had it.

@@ -8,15 +8,17 @@ use serde::{Deserialize, Serialize};
 use super::absences::Absence;
 use super::key::{MemberKey, split};
 use super::rule_index::{MemberRuleChange, MemberRules};
-use super::table::ABSENT;
+use super::table::{ABSENT, Rank};
 use crate::ids::{Epoch, Revision};
 use crate::limits::PRESENCE_GRACE_MS_MAX;
 use crate::name_set::Pair;
+use crate::name_set::abbreviated::OwnedPair;
+use crate::restore::REVISION_MAX;
 use crate::scope::is_member;
 use crate::snapshot::check_ascending;
 use crate::state::Directory;
 
-/// Record of format 12.
+/// Record of format 12 or 17.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum MemberRecord<'a> {
     Rules(MemberRuleChange),
@@ -36,6 +38,21 @@ pub(crate) enum MemberRecord<'a> {
         user_first: &'a str,
         absence: Absence,
     },
+    // Since format 17.
+    LatestRank(Rank),
+    RankedPresent {
+        app: &'a str,
+        #[serde(borrow)]
+        topic_first: Cow<'a, str>,
+        epoch: Epoch,
+        rank: Rank,
+    },
+    RankedAbsent {
+        app: &'a str,
+        user_first: &'a str,
+        absence: Absence,
+        rank: Rank,
+    },
 }
 
 impl MemberRecord<'_> {
@@ -45,10 +62,18 @@ impl MemberRecord<'_> {
             Self::Rules(MemberRuleChange::Put(_) | MemberRuleChange::Removed(_)) => 0,
             Self::Rules(MemberRuleChange::Version(_)) => 1,
             Self::Rules(MemberRuleChange::Limit(_)) => 2,
-            Self::Report { .. } => 3,
-            Self::Present { .. } => 4,
-            Self::Absent { .. } => 5,
+            Self::Report { .. } | Self::LatestRank(_) => 3,
+            Self::Present { .. } | Self::RankedPresent { .. } => 4,
+            Self::Absent { .. } | Self::RankedAbsent { .. } => 5,
         }
+    }
+
+    /// Whether the record needs format 17.
+    pub(crate) fn is_of_order(&self) -> bool {
+        matches!(
+            self,
+            Self::LatestRank(_) | Self::RankedPresent { .. } | Self::RankedAbsent { .. }
+        )
     }
 }
 
@@ -72,20 +97,51 @@ impl Directory {
             .rule_members
             .iter()
             .filter(|(_, pair)| pair.number != ABSENT)
-            .map(|(app, pair)| MemberRecord::Present {
-                app,
-                topic_first: pair.name.into(),
-                epoch: pair.number,
-            });
+            .map(|(app, pair)| self.present_record(app, pair));
 
         let absences = self.rule_members.absences.iter();
-        let absent = absences.map(|(app, user_first, absence)| MemberRecord::Absent {
-            app,
-            user_first,
-            absence,
+        let absent = absences.map(|(app, user_first, absence, rank)| match rank {
+            0 => MemberRecord::Absent {
+                app,
+                user_first,
+                absence,
+            },
+            _ => MemberRecord::RankedAbsent {
+                app,
+                user_first,
+                absence,
+                rank,
+            },
         });
 
-        rules.chain(reports).chain(present).chain(absent)
+        let latest = self.rule_members.latest_rank;
+        let latest = (latest > 0).then_some(MemberRecord::LatestRank(latest));
+        rules
+            .chain(reports)
+            .chain(latest)
+            .chain(present)
+            .chain(absent)
+    }
+
+    fn present_record<'a>(&self, app: &'a str, pair: OwnedPair) -> MemberRecord<'a> {
+        let (topic, user) = split(&pair.name);
+        let key = MemberKey::new(topic, user);
+        let epoch = pair.number;
+        let topic_first = pair.name.into();
+
+        match self.rule_members.rank(app, &key, epoch) {
+            0 => MemberRecord::Present {
+                app,
+                topic_first,
+                epoch,
+            },
+            rank => MemberRecord::RankedPresent {
+                app,
+                topic_first,
+                epoch,
+                rank,
+            },
+        }
     }
 
     /// Checks the records of one block, and adds them to a state that has all sessions.
@@ -107,19 +163,41 @@ impl Directory {
                     app,
                     topic_first,
                     epoch,
-                } => present.push((*app, Pair::new(topic_first, *epoch))),
+                } => present.push((*app, Pair::new(topic_first, *epoch), 0)),
                 MemberRecord::Absent {
                     app,
                     user_first,
                     absence,
-                } => absent.push((*app, *user_first, *absence)),
+                } => absent.push((*app, *user_first, *absence, 0)),
+                MemberRecord::LatestRank(rank) => self.load_latest_rank(*rank)?,
+                MemberRecord::RankedPresent {
+                    app,
+                    topic_first,
+                    epoch,
+                    rank,
+                } => present.push((*app, Pair::new(topic_first, *epoch), *rank)),
+                MemberRecord::RankedAbsent {
+                    app,
+                    user_first,
+                    absence,
+                    rank,
+                } => absent.push((*app, *user_first, *absence, *rank)),
             }
         }
 
         self.load_present(&present)?;
-        for (app, user_first, absence) in absent {
-            self.load_absent(app, user_first, absence)?;
+        for (app, user_first, absence, rank) in absent {
+            self.load_absent(app, user_first, absence, rank)?;
         }
+        Ok(())
+    }
+
+    fn load_latest_rank(&mut self, rank: Rank) -> Result<(), &'static str> {
+        if self.rule_members.latest_rank > 0 || !(1..=REVISION_MAX).contains(&rank) {
+            return Err("the latest rank of members is invalid");
+        }
+
+        self.rule_members.latest_rank = rank;
         Ok(())
     }
 
@@ -151,21 +229,24 @@ impl Directory {
         Ok(())
     }
 
-    fn load_present(&mut self, present: &[(&str, Pair<'_>)]) -> Result<(), &'static str> {
+    fn load_present(&mut self, present: &[(&str, Pair<'_>, Rank)]) -> Result<(), &'static str> {
         let loaded = self.rule_members.last();
         let mut last = loaded.as_ref().map(|(app, pair)| (*app, pair.as_pair()));
-        for &(app, pair) in present {
+        for &(app, pair, rank) in present {
             check_ascending(last.as_ref(), &(app, pair))?;
             last = Some((app, pair));
 
             let (topic, user) = split(pair.name());
-            if !is_member(app, topic, user) || !(1..=self.revision).contains(&pair.number) {
+            let is_valid = is_member(app, topic, user)
+                && (1..=self.revision).contains(&pair.number)
+                && rank <= self.rule_members.latest_rank;
+            if !is_valid {
                 return Err("a membership can't be read");
             }
         }
 
-        for &(app, pair) in present {
-            self.rule_members.add_present(app, pair);
+        for &(app, pair, rank) in present {
+            self.rule_members.add_present(app, pair, rank);
         }
         Ok(())
     }
@@ -175,6 +256,7 @@ impl Directory {
         app: &str,
         user_first: &str,
         absence: Absence,
+        rank: Rank,
     ) -> Result<(), &'static str> {
         let last = self.rule_members.absences.last();
         check_ascending(last.as_ref(), &(app, user_first))?;
@@ -183,12 +265,13 @@ impl Directory {
         let is_valid = is_member(app, key.topic(), key.user())
             && (1..=PRESENCE_GRACE_MS_MAX).contains(&absence.grace_ms)
             && absence.since <= self.revision
+            && rank <= self.rule_members.latest_rank
             && !self.rule_members.contains(app, &key);
         if !is_valid {
             return Err("an absence of a member is invalid");
         }
 
-        self.rule_members.add_absent(app, &key, absence);
+        self.rule_members.add_absent(app, &key, absence, rank);
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 //! Unlike a [`TopicMap`](crate::TopicMap), the index of a session has the user first, so the topics
 //! of a user need no third index. Each app has its own sets, so no record repeats its id.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -19,15 +19,20 @@ use crate::scope;
 /// Number of an absent member in the index by topic. No session has this epoch.
 pub(super) const ABSENT: Epoch = 0;
 
+/// Number of a member in the order of all arrivals, from 1. It is 0 for a member from before format
+/// 17. A member keeps its rank in further sessions and through its absences.
+pub(super) type Rank = u64;
+
 /// Members with their sessions, live or ended. The default app has the empty id. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MemberTable {
     by_topic: OrdMap<Arc<str>, AppMembers>,
-    /// Names with the user first, by session and app, all with the number 0.
+    /// Names with the user first, by session and app, each with its rank.
     by_session: OrdMap<Epoch, OrdMap<Arc<str>, AbbreviatedSet>>,
     pub(super) absences: Absences,
     /// Number of members in all apps.
     count: u64,
+    pub(super) latest_rank: Rank,
 }
 
 /// Members of an app that has some.
@@ -109,6 +114,7 @@ impl MemberTable {
         app: &str,
         key: &MemberKey,
         epoch: Epoch,
+        is_ranked: bool,
         events: &mut Vec<MemberEvent>,
     ) -> bool {
         let members = value_mut(&mut self.by_topic, app);
@@ -116,15 +122,22 @@ impl MemberTable {
             return false;
         };
 
-        if overlap != Overlap::Member {
+        let rank = if overlap != Overlap::Member {
             members.count += 1;
             self.count += 1;
+            self.latest_rank += u64::from(is_ranked);
             events.push(event(app, key, overlap, true));
-        } else if self.absences.end(app, key.user_first()) {
+            self.latest_rank
+        } else if let Some(rank) = self.absences.end(app, key.user_first()) {
             members.pairs.remove(Pair::new(key.topic_first(), ABSENT));
-        }
+            rank
+        } else {
+            let pairs = members.pairs.from(Pair::new(key.topic_first(), 0));
+            let other = pairs.map(|pair| pair.number).find(|other| *other != epoch);
+            self.rank(app, key, other.expect("another session has the member"))
+        };
 
-        self.add_to_session(app, key, epoch);
+        self.add_to_session(app, key, epoch, rank);
         true
     }
 
@@ -145,16 +158,18 @@ impl MemberTable {
             return false;
         };
 
+        let rank = self.rank(app, key, epoch);
         let was_last_session = overlap != Overlap::Member;
         if was_last_session && absence.grace_ms > 0 {
-            members.pairs.insert(Pair::new(key.topic_first(), ABSENT));
-            self.absences.begin(app, key.user_first(), absence);
+            let pairs = &mut self.by_topic[app].pairs;
+            pairs.insert(Pair::new(key.topic_first(), ABSENT));
+            self.absences.begin(app, key.user_first(), absence, rank);
         } else if was_last_session {
             self.uncount(app);
             events.push(event(app, key, overlap, false));
         }
 
-        self.remove_from_session(app, key, epoch);
+        self.remove_from_session(app, key, epoch, rank);
         true
     }
 
@@ -170,7 +185,7 @@ impl MemberTable {
     }
 
     /// Adds a pair with the topic first, of a member that is not absent.
-    pub(super) fn add_present(&mut self, app: &str, pair: Pair<'_>) {
+    pub(super) fn add_present(&mut self, app: &str, pair: Pair<'_>, rank: Rank) {
         let (topic, user) = split(pair.name());
         let key = MemberKey::new(topic, user);
 
@@ -179,17 +194,17 @@ impl MemberTable {
             members.count += 1;
             self.count += 1;
         }
-        self.add_to_session(app, &key, pair.number);
+        self.add_to_session(app, &key, pair.number, rank);
     }
 
     /// Adds an absent member that the table lacks.
-    pub(super) fn add_absent(&mut self, app: &str, key: &MemberKey, absence: Absence) {
+    pub(super) fn add_absent(&mut self, app: &str, key: &MemberKey, absence: Absence, rank: Rank) {
         let members = value_mut(&mut self.by_topic, app);
         members.pairs.insert(Pair::new(key.topic_first(), ABSENT));
         members.count += 1;
 
         self.count += 1;
-        self.absences.begin(app, key.user_first(), absence);
+        self.absences.begin(app, key.user_first(), absence, rank);
     }
 
     fn uncount(&mut self, app: &str) {
@@ -200,15 +215,15 @@ impl MemberTable {
         }
     }
 
-    fn add_to_session(&mut self, app: &str, key: &MemberKey, epoch: Epoch) {
+    fn add_to_session(&mut self, app: &str, key: &MemberKey, epoch: Epoch, rank: Rank) {
         let apps = self.by_session.entry(epoch).or_default();
-        value_mut(apps, app).insert(Pair::new(key.user_first(), 0));
+        value_mut(apps, app).insert(Pair::new(key.user_first(), rank));
     }
 
-    fn remove_from_session(&mut self, app: &str, key: &MemberKey, epoch: Epoch) {
+    fn remove_from_session(&mut self, app: &str, key: &MemberKey, epoch: Epoch, rank: Rank) {
         let apps = &mut self.by_session[&epoch];
         let names = &mut apps[app];
-        names.remove(Pair::new(key.user_first(), 0));
+        names.remove(Pair::new(key.user_first(), rank));
 
         if names.len() == 0 {
             apps.remove(app);
@@ -216,6 +231,21 @@ impl MemberTable {
         if apps.is_empty() {
             self.by_session.remove(&epoch);
         }
+    }
+
+    /// Rank of a member that this session has, or that is [`ABSENT`].
+    pub(super) fn rank(&self, app: &str, key: &MemberKey, epoch: Epoch) -> Rank {
+        if self.latest_rank == 0 {
+            return 0;
+        }
+
+        let rank = if epoch == ABSENT {
+            self.absences.rank(app, key.user_first())
+        } else {
+            let mut pairs = self.by_session[&epoch][app].from(Pair::new(key.user_first(), 0));
+            pairs.next().map(|pair| pair.number)
+        };
+        rank.expect("the indexes have the same members")
     }
 
     /// Whether the user is a member of the topic, present or absent.
@@ -234,6 +264,24 @@ impl MemberTable {
         topic: &str,
         after: &str,
     ) -> impl Iterator<Item = String> + use<'a> {
+        self.holders(app, topic, after).map(|(user, _)| user)
+    }
+
+    /// Members of a topic by name, each after its rank.
+    pub(super) fn ranked(&self, app: &str, topic: &str) -> impl Iterator<Item = (Rank, String)> {
+        self.holders(app, topic, "").map(|(user, epoch)| {
+            let rank = self.rank(app, &MemberKey::new(topic, &user), epoch);
+            (rank, user)
+        })
+    }
+
+    /// Like [`Self::users`], with one session of each member or with [`ABSENT`].
+    fn holders<'a>(
+        &'a self,
+        app: &str,
+        topic: &str,
+        after: &str,
+    ) -> impl Iterator<Item = (String, Epoch)> + use<'a> {
         let key = MemberKey::new(topic, after);
         let first = Pair::new(key.topic_first(), Epoch::MAX);
         let pairs = self.by_topic.get(app).map(|of| of.pairs.from(first));
@@ -243,11 +291,10 @@ impl MemberTable {
             .into_iter()
             .flatten()
             .map_while(move |pair| {
-                pair.name
-                    .strip_prefix(key.topic_prefix())
-                    .map(str::to_owned)
+                let user = pair.name.strip_prefix(key.topic_prefix())?;
+                Some((user.to_owned(), pair.number))
             })
-            .filter(move |user| last.replace(user.clone()).as_ref() != Some(user))
+            .filter(move |(user, _)| last.replace(user.clone()).as_ref() != Some(user))
     }
 
     /// First topic with members that does not sort before `from`.
@@ -342,7 +389,7 @@ impl MemberTable {
         for epoch in self.epochs() {
             keys.extend(self.of_session(epoch).map(|(app, key)| (app, key, epoch)));
         }
-        for (app, name, _) in self.absences.iter() {
+        for (app, name, ..) in self.absences.iter() {
             keys.push((app.into(), MemberKey::from_user_first(name), ABSENT));
         }
 
@@ -354,6 +401,23 @@ impl MemberTable {
         let by_topic = by_topic.iter().map(|(app, pair)| (*app, pair.as_pair()));
         if !by_topic.eq(mirrored) {
             return Err(String::from("the members of topics and of sessions differ"));
+        }
+        self.check_ranks(&keys)
+    }
+
+    /// Checks that a member has one rank in all its sessions, and that no other member has it.
+    fn check_ranks(&self, keys: &[(Arc<str>, MemberKey, Epoch)]) -> Result<(), String> {
+        let mut ranks = BTreeMap::new();
+        let mut taken = BTreeSet::new();
+        for (app, key, epoch) in keys {
+            let rank = self.rank(app, key, *epoch);
+            let is_valid = match ranks.insert((app, key.topic_first()), rank) {
+                Some(other) => other == rank,
+                None => rank == 0 || (rank <= self.latest_rank && taken.insert(rank)),
+            };
+            if !is_valid {
+                return Err(format!("{:?} has the rank {rank}", key.topic_first()));
+            }
         }
         Ok(())
     }

@@ -533,6 +533,52 @@ fn form_12_keeps_its_form_and_is_written_only_where_it_is_needed() {
 }
 
 #[test]
+fn the_order_of_members_has_format_17() {
+    let rule = Arc::new(MemberRule {
+        name: "rooms".into(),
+        topics: vec!["room:*".into()],
+        grace_ms: 1500,
+        since: 0,
+    });
+    let put = MemberCommand::PutRule {
+        rule,
+        memberships_max: 1000,
+    };
+    let topics = |users: &[&str]| {
+        let topic = |user: &&str| Membership::of_rule("room:7", user).topic();
+        Vec::from_iter(users.iter().map(topic))
+    };
+    let batch = |op| {
+        Command::Batch(Batch {
+            epoch: 1,
+            seq: None,
+            ops: vec![op],
+        })
+    };
+    let join = |users| {
+        batch(Op::Join {
+            topics: topics(users),
+        })
+    };
+
+    let commands = [
+        Command::OpenSession(open("gw-1")),
+        Command::Member(put),
+        join(&["yan", "xia"]),
+        Command::Member(MemberCommand::BeginOrder),
+        join(&["cat", "bob", "ann"]),
+        batch(Op::Leave {
+            topics: topics(&["yan", "bob"]),
+        }),
+    ];
+    let (entries, directory) = applied(commands.map(|command| vec![command]).into());
+
+    let read = check_format(17, &entries, &[3, 12, 3, 17, 3, 3], &directory);
+    let users = read.users_by_arrival("room:7", 5).unwrap();
+    assert_eq!(users, ["xia", "yan", "cat", "bob", "ann"]);
+}
+
+#[test]
 fn a_move_of_the_store_keeps_its_form_and_the_generation() {
     let store = StoreChoice::new(2, false);
     let move_to = |node| {

@@ -4,7 +4,7 @@
 //! The first entry that a leader proposes for an older state also raises the format. The state
 //! takes that format before it applies any command of the entry, so no request meets an old rule.
 
-use switchboard_directory::{Command, FORMAT_3, FORMAT_12, FORMAT_16, MemberCommand};
+use switchboard_directory::{Command, FORMAT_3, FORMAT_12, FORMAT_17, MemberCommand};
 use switchboard_raft::{Formats, NodeId};
 use switchboard_wire::peer::Failure;
 
@@ -12,7 +12,7 @@ use switchboard_wire::peer::Failure;
 /// its commands.
 pub(crate) const FORMATS: Formats = Formats {
     oldest: FORMAT_3,
-    newest: FORMAT_16,
+    newest: FORMAT_17,
     writes: FORMAT_3,
 };
 

@@ -4,17 +4,28 @@ use std::sync::Arc;
 
 use switchboard_directory::limits::{RULES_MAX, RULES_OF_ALL_APPS_MAX};
 use switchboard_directory::{Command, MemberCommand, MemberRule, Outcome, RuleRefused, scope};
-use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure, MembershipPage};
+use switchboard_wire::peer::{
+    Answer, ChangeRefusal, ChangeRefused, Failure, MembershipPage, RoomList, RoomLists,
+};
 
 use super::Requests;
 
 /// Maximum topics in one answer. With the longest names, they fit into a frame.
 const PAGE_TOPICS_MAX: usize = 8192;
 
+/// Size from which an answer takes no further room, in bytes.
+const ROOMS_BYTES_MAX: usize = 64 << 10;
+
 impl Requests {
     /// Stores a rule, if this node leads.
     pub(super) async fn put_member_rule(&self, rule: Arc<MemberRule>) -> Result<Answer, Failure> {
         self.confirm_leadership().await?;
+
+        // The rule also works while some nodes can't read ranks.
+        match self.begin_member_order().await {
+            Ok(()) | Err(Failure::Refused { .. }) => {}
+            Err(failure) => return Err(failure),
+        }
 
         let command = MemberCommand::PutRule {
             rule,
@@ -86,6 +97,50 @@ impl Requests {
             more,
             unreported,
         })))
+    }
+
+    /// Lists the members of topics in the order of their arrivals.
+    pub(super) async fn rooms(&self, topics: &[Arc<str>]) -> Result<Answer, Failure> {
+        self.confirm_read().await?;
+        let rules = Arc::clone(self.state.read().member_rules());
+        if topics.iter().any(|topic| rules.covers(topic)) {
+            self.begin_member_order().await?;
+        }
+
+        let directory = self.state.frozen();
+        let mut rooms = Vec::new();
+        let mut bytes = 0;
+        for topic in topics {
+            let room = if rules.covers(topic) {
+                let users = directory.users_by_arrival(topic, RoomList::USERS_MAX);
+                users.map_or(RoomList::TooLarge, RoomList::Users)
+            } else {
+                RoomList::NoRule
+            };
+
+            bytes += match &room {
+                RoomList::Users(users) => users.iter().map(|user| user.len() + 1).sum(),
+                // It has cost the search through as many members.
+                RoomList::TooLarge => ROOMS_BYTES_MAX / 8,
+                RoomList::NoRule => 0,
+            };
+            rooms.push(room);
+            if bytes >= ROOMS_BYTES_MAX {
+                break;
+            }
+        }
+
+        let revision = directory.revision();
+        Ok(Answer::Rooms(RoomLists { revision, rooms }))
+    }
+
+    /// Gives all further members ranks, unless the state does so already.
+    async fn begin_member_order(&self) -> Result<(), Failure> {
+        if !self.state.read().has_member_order() {
+            let command = Command::Member(MemberCommand::BeginOrder);
+            self.proposals.propose(command).await?;
+        }
+        Ok(())
     }
 
     /// Lists the gateways that have not reported their members for the current rules of an app.

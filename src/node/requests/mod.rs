@@ -204,6 +204,7 @@ impl Requests {
                 self.memberships(&user, after.as_deref()).await
             }
             DirectoryRequest::Unreported { app } => self.unreported(app.as_deref()).await,
+            DirectoryRequest::Rooms(topics) => self.rooms(&topics).await,
             DirectoryRequest::StoreRestart => Err(Failure::Refused {
                 why: String::from("the store does not pause for a restart"),
             }),

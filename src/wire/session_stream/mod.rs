@@ -9,6 +9,7 @@
 mod deliveries;
 mod queries;
 mod results;
+mod rooms;
 mod session;
 
 use std::borrow::Cow;
@@ -24,6 +25,7 @@ pub use results::{
     BroadcastResult, CallResult, CallResultBody, CallStatus, ConnectionResult, ConnectionResults,
     WRITTEN,
 };
+pub use rooms::{MemberChange, MemberNotice, WatchRequest};
 pub use session::{
     Attach, EndReason, Failure, MemberRules, Operation, OperationResult, Owner, Per, Policy,
     Renewal, SocketFields, SyncRequest, default_lease_ms,
@@ -71,6 +73,8 @@ pub enum CarrierFrameType {
     Deliver,
     /// Question about subscribers.
     Query,
+    /// News about the members of watched rooms.
+    Member,
     /// End of the wait for a result.
     Cancel,
     /// Request to attach elsewhere.
@@ -130,6 +134,10 @@ pub enum ProcessFrame<'a> {
         began: Option<u64>,
         body: &'a RawValue,
     },
+    /// Start of a watch on the members of a room.
+    Watch { id: u64, body: WatchRequest },
+    /// End of the watch with this number.
+    Unwatch { watch: u64 },
     /// Answer to the frame with this `seq`.
     Result { re: u64, body: &'a RawValue },
     /// Confirmation that the process has read all frames up to `seq`.

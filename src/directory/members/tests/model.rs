@@ -15,6 +15,8 @@ struct Model {
     sessions: BTreeMap<Member, BTreeSet<Epoch>>,
     absent_since: BTreeMap<Member, Revision>,
     events: Vec<MemberEvent>,
+    /// Members that have come since the order began, the oldest first.
+    arrivals: Option<Vec<Member>>,
 }
 
 fn grace_of(topic: &str) -> u32 {
@@ -41,6 +43,9 @@ impl Model {
     fn join(&mut self, member: &Member, epoch: Epoch) {
         if !self.sessions.contains_key(member) {
             self.note(member, true);
+            if let Some(arrivals) = &mut self.arrivals {
+                arrivals.push(member.clone());
+            }
         }
         self.absent_since.remove(member);
         self.sessions
@@ -68,6 +73,9 @@ impl Model {
         self.sessions.remove(member);
         self.absent_since.remove(member);
         self.note(member, false);
+        if let Some(arrivals) = &mut self.arrivals {
+            arrivals.retain(|other| other != member);
+        }
     }
 
     fn release(&mut self, epoch: Epoch, limit: u32, revision: Revision) {
@@ -97,6 +105,17 @@ impl Model {
 
     fn compare(&self, state: &Directory, (user, topic): &Member) {
         assert_eq!(state.membership_total(), self.sessions.len() as u64);
+
+        let mut by_arrival = self.users(topic);
+        by_arrival.sort_by_key(|user| {
+            let mut arrivals = self.arrivals.iter().flatten();
+            arrivals.position(|member| *member.0 == **user && member.1 == *topic)
+        });
+        let count = by_arrival.len();
+        assert_eq!(state.users_by_arrival(topic, count).unwrap(), by_arrival);
+        if let Some(fewer) = count.checked_sub(1) {
+            assert_eq!(state.users_by_arrival(topic, fewer), None);
+        }
 
         let mut users = self.users(topic);
         assert_eq!(Vec::from_iter(state.users_of_topic(topic, None)), users);
@@ -143,6 +162,11 @@ fn run(seed: u64, users: usize) {
     let mut epochs = ["x", "y", "z"].map(|name| open(&mut state, name));
 
     for step in 0..1500 {
+        if step == 300 {
+            apply(&mut state, Command::Member(MemberCommand::BeginOrder));
+            model.arrivals = Some(Vec::new());
+        }
+
         let member = random_member(&mut rng, users);
         let (user, topic) = &member;
         let place = rng.usize(..epochs.len());
