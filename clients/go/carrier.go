@@ -333,5 +333,6 @@ func (r *Registry) adopt(s *stream, sent time.Time, answer syncResponse) {
 		former.expiry = r.after(formerStreamTime, func() { former.close(0, errReplaced) })
 	}
 
+	r.renewWatches()
 	r.sendPushes()
 }

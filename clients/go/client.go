@@ -12,8 +12,8 @@ import (
 // Each client has a write queue. The registry calls its methods, other than Close, one at a time
 // and in order, without a lock. A method can block, and then delays only this socket.
 //
-// A client can also be an [Asker], a [CallReceiver], a [PeerReceiver] and a
-// [SubscriptionListener].
+// A client can also be an [Asker], a [CallReceiver], a [PeerReceiver], a
+// [SubscriptionListener] and a [MemberListener].
 type Client interface {
 	// Push writes a message of a service. After an error the sender learns that the connection is
 	// gone. The context ends with the registration.

@@ -137,7 +137,7 @@ func appendField(object []byte, name, text string) []byte {
 // its body.
 type outgoing struct {
 	kind string
-	// number is the value of the field numberName: id, re or seq.
+	// number is the value of the field numberName: id, re, seq or watch.
 	numberName string
 	number     uint64
 	// beganMs is the time at which the application asked for a broadcast, and nil in other frames.

@@ -89,6 +89,7 @@ type Registry struct {
 	session   sessionState
 	topics    topicState
 	members   memberState
+	rooms     roomState
 	pushes    pushQueue
 	losses    lossState
 	recent    recentWrites

@@ -233,6 +233,8 @@ func (s *stream) handle(frame incoming, t task) {
 		if s == r.carrier.current {
 			r.findCarrier()
 		}
+	case frame.Type == "member":
+		r.takeMembers(frame.Body)
 	case frame.Type == "cutover":
 		r.closeStreamsBefore(s)
 	case frame.Seq != 0:

@@ -49,6 +49,8 @@ type membership struct {
 	isActive bool
 	// isEarly says that it was told in an outage, so the client gets Missed after the confirmation.
 	isEarly bool
+	// watch is nil unless the application has asked for the members of the topic.
+	watch *roomWatch
 	// err is the cause of the end, and nil until then.
 	err error
 }
@@ -186,6 +188,7 @@ func (m *membership) end(cause error) {
 	if m.join != nil {
 		m.join.finish(cause)
 	}
+	m.unwatch(cause)
 	m.followRules()
 	m.registration.registry.membersChanged(m.topic)
 }

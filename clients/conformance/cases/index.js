@@ -1,4 +1,5 @@
 /** All cases by name, in three groups. Each group is a test of its own. */
+import * as arrivals from './arrivals.js';
 import * as balancers from './balancers.js';
 import * as calls from './calls.js';
 import * as carriers from './carriers.js';
@@ -67,6 +68,8 @@ export const STEADY = new Map([
   ['member-refused', members.refusedRegistration],
   ['member-names', members.hostileNames],
   ['member-limit', members.limit],
+  ['room-joins', arrivals.simultaneousJoins],
+  ['room-life', arrivals.lifeOfRoom],
   ['drained-carriers', operators.drainedCarriers],
 ]);
 
@@ -100,6 +103,7 @@ export const FAULTS = new Map([
   ['frozen-carrier', carriers.frozenCarrier],
   ['paused-carrier', ledger.pausedCarrier],
   ['member-carrier', members.changeOfCarrier],
+  ['room-carrier', arrivals.killedCarrier],
   ['member-sessions', members.endsOfSessions],
   ['frozen-worker', workers.frozenWorker],
   ['killed-worker', workers.killedWorker],

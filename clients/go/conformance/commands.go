@@ -23,6 +23,7 @@ type command struct {
 	Topics     []string `json:"topics"`
 	Session    string   `json:"session"`
 	All        bool     `json:"all"`
+	Members    bool     `json:"members"`
 
 	Event     string          `json:"event"`
 	Data      json.RawMessage `json:"data"`
@@ -42,6 +43,11 @@ func (c *client) start(ctx context.Context, next command) {
 		return
 	}
 
+	if next.Members {
+		go c.joinWithMembers(ctx, next)
+		return
+	}
+
 	finish := c.begin(ctx, next)
 	go func() {
 		done := frame{"type": "done", "re": next.ID}
@@ -50,6 +56,13 @@ func (c *client) start(ctx context.Context, next command) {
 		}
 		c.tell(done)
 	}()
+}
+
+func (c *client) joinWithMembers(ctx context.Context, next command) {
+	earlier := func(users []string) { c.tell(frame{"type": "done", "re": next.ID, "users": users}) }
+	if err := c.registration.JoinWithMembers(ctx, next.Topic, earlier); err != nil {
+		c.tell(frame{"type": "done", "re": next.ID, "error": err.Error()})
+	}
 }
 
 func (c *client) answer(next command) {

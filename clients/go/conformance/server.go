@@ -169,6 +169,10 @@ func (c *client) Call(ctx context.Context, call *switchboard.IncomingCall) error
 	return err
 }
 
+func (c *client) Member(event switchboard.MemberEvent) {
+	c.tell(frame{"type": event.Type, "topic": event.Topic, "user": event.User})
+}
+
 func (c *client) Missed() { c.tell(frame{"type": "missed"}) }
 
 // Close lets the client answer the close frame, because a reset could overtake that frame.

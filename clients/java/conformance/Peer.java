@@ -23,6 +23,7 @@ import switchboard.service.CallResult;
 import switchboard.service.Client;
 import switchboard.service.HandlerException;
 import switchboard.service.IncomingCall;
+import switchboard.service.MemberEvent;
 import switchboard.service.Message;
 import switchboard.service.Policy;
 import switchboard.service.Push;
@@ -106,6 +107,11 @@ final class Peer implements Client.WithCalls {
         }
 
         ObjectNode done = frame("done").set("re", command.get("id"));
+        if (command.path("members").asBoolean()) {
+            joinWithMembers(command.path("topic").asText(), done);
+            return;
+        }
+
         CompletableFuture<?> result;
         try {
             result = start(command, done);
@@ -115,6 +121,13 @@ final class Peer implements Client.WithCalls {
         result.whenComplete((value, error) -> queue(error == null
                 ? done
                 : done.put("error", (error instanceof CompletionException ? error.getCause() : error).getMessage())));
+    }
+
+    private void joinWithMembers(String topic, ObjectNode done) {
+        registration.joinWithMembers(topic, users -> write(done.putPOJO("users", users))).exceptionally(error -> {
+            queue(done.put("error", error.getMessage()));
+            return false;
+        });
     }
 
     private CompletableFuture<?> start(JsonNode command, ObjectNode done) {
@@ -251,6 +264,11 @@ final class Peer implements Client.WithCalls {
         return write(frame(type, message.trace()).put("event", message.event()).put("topic", message.topic())
                 .putPOJO("from", message.from())
                 .putRawValue("data", new RawValue(message.json())));
+    }
+
+    @Override
+    public void member(MemberEvent event) {
+        write(frame(event.type()).put("topic", event.topic()).put("user", event.user()));
     }
 
     @Override

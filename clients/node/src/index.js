@@ -49,6 +49,7 @@ export { WebhookVerifier } from './webhooks.js';
  * @typedef {import('./registry/registration.js').RegisterOptions} RegisterOptions
  * @typedef {import('./registry/registration.js').Registration} Registration
  * @typedef {import('./registry/registry.js').RegistrySettings} RegistrySettings
+ * @typedef {import('./registry/rooms.js').MemberEvent} MemberEvent
  * @typedef {import('./trace.js').Trace} Trace
  * @typedef {import('./service.js').Connection} Connection
  * @typedef {import('./service.js').ReadOptions} ReadOptions

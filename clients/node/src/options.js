@@ -31,6 +31,7 @@ export const NAMES = {
   ownPushOptions: only(...CALL, 'idempotencyKey'),
   userCall: only(...CALL, 'devices', 'waitMs', 'timeoutMs'),
   connectionCall: only(...CALL, 'devices', 'timeoutMs'),
+  join: only('members'),
   change: only(...CALL),
   disconnect: only(...CALL, 'code', 'reason', 'devices', 'except', 'timeoutMs'),
   logout: only(...CALL, 'issuedBefore', 'until'),

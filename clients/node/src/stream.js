@@ -115,7 +115,7 @@ export class Stream {
 
   /**
    * Sends a request. If the stream closes first, `onResponse` gets the status 0.
-   * @param {'attach' | 'sync' | 'end' | 'push' | 'lookup'} type
+   * @param {'attach' | 'sync' | 'end' | 'push' | 'lookup' | 'watch'} type
    * @param {string} body JSON
    * @param {OnResponse} onResponse runs before the next frame is read
    * @param {string} [envelope] further fields beside `type`, as JSON with a comma before each

@@ -64,6 +64,7 @@ function clientOf(socket, answers) {
     published: (message) => write(socket, 'published', message),
     close: (code, reason) => socket.close(code, reason),
     missed: () => send(socket, { type: 'missed' }),
+    member: (event) => send(socket, event),
     async answerCall({ id, event, data, trace }, signal) {
       send(socket, { type: 'call', id, event, data, ...trace });
       signal.addEventListener('abort', () => send(socket, { type: 'cancel', id }));
@@ -93,6 +94,7 @@ function push({ user, connection, topic, topics, session, event, data, data_b64,
 async function run(socket, registration, command) {
   switch (command.do) {
     case 'join':
+      if (command.members) return { users: await registry.join(registration, command.topic, { members: true }) };
       return (await registry.join(registration, command.topic)) ? {} : { error: 'closed or left' };
     case 'leave':
       return registry.leave(registration, command.topic);

@@ -62,16 +62,24 @@ async function checkBacklog(script) {
 }
 
 /**
- * Runs a server until the test ends, and returns a function that connects a new user to it.
+ * Runs a server until the test ends, and returns its URL.
+ * @param {TestContext} t
+ * @param {string} script
+ */
+async function listen(t, script) {
+  const own = { SWITCHBOARD_APIS: `${apis}`, HOST: '127.0.0.1', PORT: '0', PING_MS: '3600000', WRITE_MS: '3600000' };
+  const server = spawn('node', [script], { env: { ...process.env, ...own }, stdio: ['ignore', 'pipe', 'inherit'] });
+  t.after(() => server.kill('SIGKILL'));
+  return /ws:[^"\s]+/.exec(`${await once(server.stdout, 'data')}`);
+}
+
+/**
+ * Like `listen`, but returns a function that connects a new user.
  * @param {TestContext} t
  * @param {string} script
  */
 async function start(t, script) {
-  const own = { SWITCHBOARD_APIS: `${apis}`, HOST: '127.0.0.1', PORT: '0', PING_MS: '3600000', WRITE_MS: '3600000' };
-  const server = spawn('node', [script], { env: { ...process.env, ...own }, stdio: ['ignore', 'pipe', 'inherit'] });
-  t.after(() => server.kill('SIGKILL'));
-  const url = /ws:[^"\s]+/.exec(`${await once(server.stdout, 'data')}`);
-
+  const url = await listen(t, script);
   return async () => {
     const user = randomUUID();
     const socket = new WebSocket(`${url}?user=${user}`).on('error', () => {});
@@ -144,4 +152,33 @@ test('the echo server limits the answers that wait for a client', LIMIT, async (
   socket.pause();
   for (let count = 0; count < FLOOD.count; count++) socket.send(FLOOD.data);
   await becomes(user, { online: false });
+});
+
+test('the room for two players never admits a third', LIMIT, async (t) => {
+  const guide = printed('docs/guides/own-servers.md', 'async function play');
+  const script = scriptOf(`import { Registry } from 'switchboard-service';
+const registry = new Registry({ apis: process.env.SWITCHBOARD_APIS });
+const serve = (socket, user) => play(socket, user, 'game:7');
+${guide}${AROUND_SERVE}`);
+  await service.setMemberRule('games', { topics: ['game:*'], graceMs: 0 });
+  t.after(() => service.deleteMemberRule('games'));
+
+  const urls = [await listen(t, script), await listen(t, script)];
+  const guests = range(6).map((nth) => {
+    const socket = new WebSocket(`${urls[nth % 2]}?user=player-${nth}`);
+    const guest = { socket, user: `player-${nth}`, code: 0, players: /** @type {string[]} */ ([]) };
+    socket.on('message', (text) => (guest.players = JSON.parse(`${text}`).data));
+    socket.on('close', (code) => (guest.code = code));
+    t.after(() => socket.terminate());
+    return guest;
+  });
+
+  await eventually(async () => assert.equal(guests.filter(({ code }) => code === 4000).length, 4));
+  const [first = assert.fail(), second = assert.fail()] = guests.filter(({ code }) => code === 0);
+  await eventually(async () => assert.deepEqual(first.players.toSorted(), [first.user, second.user]));
+  await eventually(async () => assert.deepEqual(second.players, first.players));
+  for (const { code, players } of guests) assert.ok(code === 0 || players.length === 0);
+
+  first.socket.close();
+  await eventually(async () => assert.deepEqual(second.players, [second.user]));
 });

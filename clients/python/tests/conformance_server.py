@@ -22,6 +22,7 @@ from switchboard_service import (
     CallError,
     HandlerError,
     IncomingCall,
+    MemberEvent,
     Message,
     PushResult,
     Registration,
@@ -96,6 +97,9 @@ class Client:
     async def missed(self) -> None:
         await self.send({"type": "missed"})
 
+    async def member(self, event: MemberEvent) -> None:
+        await self.send({**event})
+
     async def answer_call(self, call: IncomingCall) -> object:
         self.answers[call.id] = asyncio.Future()
         try:
@@ -124,6 +128,8 @@ class Client:
 
 async def carry_out(client: Client, registration: Registration, command: Json) -> Json:
     match command["do"]:
+        case "join" if command.get("members"):
+            return {"users": await registry.join(registration, command["topic"], members=True)}
         case "join":
             return {} if await registry.join(registration, command["topic"]) else {"joined": False}
         case "leave":

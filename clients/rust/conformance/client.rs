@@ -14,7 +14,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 use switchboard_client::Registration;
-use switchboard_client::registry::{Closed, Event, IncomingCall, Message, Options, Policy, Trace};
+use switchboard_client::registry::{
+    Closed, Event, IncomingCall, Member, Message, Options, Policy, Trace,
+};
 use switchboard_deadline::Deadline;
 
 use crate::{Outcome, Server};
@@ -168,10 +170,16 @@ impl Client {
                 json!({"type": "cancel", "id": id}).to_string()
             }
             Event::Missed => json!({"type": "missed"}).to_string(),
+            Event::MemberJoined(member) => frame_of_member("member.joined", &member),
+            Event::MemberLeft(member) => frame_of_member("member.left", &member),
             _ => return Ok(()),
         };
         Ok(socket.send(frame.into()).await?)
     }
+}
+
+fn frame_of_member(kind: &str, member: &Member) -> String {
+    json!({"type": kind, "topic": member.topic, "user": member.user}).to_string()
 }
 
 pub(crate) fn frame_of(kind: &str, message: &Message) -> String {

@@ -29,6 +29,7 @@ pub(crate) struct Command {
     topic: Option<String>,
     topics: Option<Vec<String>>,
     session: Option<String>,
+    members: bool,
 
     event: Option<String>,
     data: Option<Box<RawValue>>,
@@ -93,6 +94,10 @@ impl Client {
         let at_once = |fields: Value| ready(Ok(fields.into())).boxed();
 
         match command.verb.as_str() {
+            "join" if command.members => {
+                let earlier = registration.join_with_members(topic);
+                Box::pin(async move { Ok(json!({"users": earlier.await?}).into()) })
+            }
             "join" => {
                 let joined = registration.join(topic).map(|joined| match joined {
                     Ok(()) | Err(JoinError::Left) => Ok(json!({}).into()),

@@ -69,7 +69,7 @@ pub use builder::RegistryBuilder;
 pub use message::{IncomingCall, Message, Trace};
 pub use options::{Options, RegisterError};
 pub use push::{PendingPush, To};
-pub use registration::{Closed, Event, Join, JoinError, Registration};
+pub use registration::{Closed, Event, Join, JoinError, Member, Registration};
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub use state::probe;

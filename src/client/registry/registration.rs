@@ -4,9 +4,9 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use switchboard_wire::session_stream::{Failure, Owner};
+use switchboard_wire::session_stream::{Failure, MemberChange, Owner};
 
-use super::state::{Queued, Serial, State, Ticket};
+use super::state::{Queued, RoomTicket, Serial, State, Ticket};
 use super::{IncomingCall, Message, Registry};
 
 /// Longest reason in a close frame, in bytes.
@@ -41,6 +41,20 @@ pub enum Event {
     Subscribed(Vec<String>),
     /// A service or the directory has ended these subscriptions.
     Unsubscribed(Vec<String>),
+    /// A user has come to a room of [`Registration::join_with_members`].
+    MemberJoined(Member),
+    /// A user has left such a room.
+    MemberLeft(Member),
+}
+
+/// Member of a room.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Member {
+    /// Name of the room.
+    pub topic: String,
+    /// Id of the user.
+    pub user: String,
 }
 
 /// End of a registration: the socket was refused, replaced, disconnected, drained or too slow, or
@@ -131,7 +145,7 @@ pub enum JoinError {
     /// The socket has left the topic first.
     #[error("the socket has left the topic")]
     Left,
-    /// The name is invalid, or the topic or its member exceeds a limit.
+    /// The name is invalid, the topic or its member exceeds a limit, or a room has no member rule.
     #[error("{0}")]
     Refused(String),
 }
@@ -168,6 +182,8 @@ impl Registration {
             }
             Queued::CallEnded(id) => Event::CallEnded(id),
             Queued::Missed => Event::Missed,
+            Queued::Member(MemberChange::Joined, member) => Event::MemberJoined(member),
+            Queued::Member(MemberChange::Left, member) => Event::MemberLeft(member),
             Queued::Subscribed(topics) => Event::Subscribed(topics),
             Queued::Unsubscribed(topics) => Event::Unsubscribed(topics),
         })
@@ -215,6 +231,38 @@ impl Registration {
         }
     }
 
+    /// Like [`Self::join`], for a topic with a member rule. Returns the members that came before
+    /// this user, the oldest first. [`Event::MemberJoined`] and [`Event::MemberLeft`] continue the
+    /// list, and come only after this future has returned it. After [`Event::Missed`], call this
+    /// method again.
+    ///
+    /// # Errors
+    /// [`JoinError::Refused`] without a member rule, or above 1,000 members. [`JoinError::Left`] if
+    /// a later call for this topic replaces this one.
+    pub fn join_with_members(
+        &self,
+        topic: &str,
+    ) -> impl Future<Output = Result<Vec<String>, JoinError>> + Send + use<> {
+        let was_subscribed = self.update(|state| state.is_subscribed(self.serial, topic));
+        let mut join = self.join(topic);
+
+        async move {
+            (&mut join).await?;
+            let hub = join.registry.hub();
+            let ticket = hub.update(|state| state.watch_room(join.serial, &join.topic));
+            let list = OpenList {
+                registry: &join.registry,
+                ticket: ticket.ok_or(JoinError::Left)?,
+            };
+
+            let users = poll_fn(|cx| hub.update(|s| s.poll_room(&list.ticket, cx.waker()))).await;
+            if matches!(users, Err(JoinError::Refused(_))) && !was_subscribed {
+                hub.update(|state| state.leave(join.serial, &join.topic));
+            }
+            users
+        }
+    }
+
     /// Ends a subscription, and returns whether the socket had it.
     pub fn leave(&self, topic: &str) -> bool {
         self.update(|state| state.leave(self.serial, topic))
@@ -247,6 +295,19 @@ impl Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         self.update(|state| state.unregister(self.serial));
+    }
+}
+
+/// Wait for the list of a room. Dropping it too early ends the watch.
+struct OpenList<'a> {
+    registry: &'a Registry,
+    ticket: RoomTicket,
+}
+
+impl Drop for OpenList<'_> {
+    fn drop(&mut self) {
+        let hub = self.registry.hub();
+        hub.update(|state| state.abandon_room(&self.ticket));
     }
 }
 

@@ -16,9 +16,10 @@ const LIMIT: Duration = Duration::from_secs(300);
 
 /// Short forms of the suite's groups: a case for each subject.
 const MAIN_STEADY_CASES: &str = "workers welcome session filters repeats join leave queries \
-    late-broadcast newest-wins oldest-wins kick drain calls wrong-key apps members";
+    late-broadcast newest-wins oldest-wins kick drain calls wrong-key apps members \
+    room-joins room-life";
 const MAIN_FAULT_CASES: &str =
-    "unreachable abandoned-socket expired-pushes killed-carrier member-carrier shutdown";
+    "unreachable abandoned-socket expired-pushes killed-carrier room-carrier shutdown";
 
 /// Cases of the gate for a released registry.
 const SHORT_CASES: &str = "welcome join newest-wins empty-cluster";

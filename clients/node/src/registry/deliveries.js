@@ -5,6 +5,7 @@ import { RecentWrites, WRITTEN, fingerprintOf } from './recent-writes.js';
 
 /**
  * @import { IncomingCall } from './open-calls.js'
+ * @import { MemberEvent } from './rooms.js'
  * @import { Trace } from '../trace.js'
  */
 
@@ -46,6 +47,8 @@ export const BACKLOG_BYTES_MAX = 32 * 2 ** 20;
  *   the reason `timeout`, `cancelled` or `disconnected`. Without this method calls are refused
  * @property {(topics: string[], begins: boolean) => void} [subscriptionsChanged] tells the client
  *   that a service has subscribed it to topics, or that subscriptions have ended
+ * @property {(event: MemberEvent) => void} [member] tells the client of an arrival or a departure
+ *   in a room that it has joined with `members`
  */
 
 /**

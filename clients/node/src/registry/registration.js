@@ -3,6 +3,7 @@
 /**
  * @import { Client } from './deliveries.js'
  * @import { RoomSource, TopicMember } from './members.js'
+ * @import { RoomWatch } from './rooms.js'
  * @import { Membership } from './topics.js'
  */
 
@@ -61,6 +62,8 @@ export class Entry {
   topics;
   /** Members that have this socket, by topic. @type {Map<string, TopicMember> | undefined} */
   members;
+  /** Watches on the members of its topics. @type {Map<string, RoomWatch> | undefined} */
+  watches;
   /** @type {RoomSource | undefined} */
   roomSource;
   /** Topics of those rooms that a member rule covers. @type {Set<string> | undefined} */

@@ -222,13 +222,50 @@ export class Registry {
    * outage this follows the rule of `mayServe`. Rejects for an invalid or refused topic.
    *
    * Under a member rule it also waits until the user is listed, and rejects beyond the app's limit.
+   * @overload
    * @param {Registration} registration
    * @param {string} topic 1 to 128 bytes, in an app up to 200
+   * @param {{ members?: false }} [options]
    * @returns {Promise<boolean>} false if the socket is closed, or leaves the topic, first
    */
-  join(registration, topic) {
+  /**
+   * Joins a room, and returns the members that came before this user, the oldest first. The method
+   * `member` of the client continues the list. After `missed`, join again. Rejects if the room has
+   * no member rule, or more than 1,000 members.
+   * @overload
+   * @param {Registration} registration
+   * @param {string} topic
+   * @param {{ members: true }} options
+   * @returns {Promise<string[] | false>} false also if a later such join replaces this one
+   */
+  /**
+   * @param {Registration} registration
+   * @param {string} topic
+   * @param {{ members?: boolean }} [options]
+   * @returns {Promise<string[] | boolean>}
+   */
+  join(registration, topic, options = {}) {
+    checkNames(options, NAMES.join);
     this.#warnOfPattern(topic);
-    return this.#join(registration, topic, 'subscription');
+    return options.members ? this.#joinRoom(registration, topic) : this.#join(registration, topic, 'subscription');
+  }
+
+  /**
+   * @param {Registration} registration
+   * @param {string} topic
+   */
+  async #joinRoom(registration, topic) {
+    const entry = this.#session.sockets.get(registration.serial);
+    const wasSubscribed = entry?.topics?.has(topic);
+    const isJoined = await this.#join(registration, topic, 'subscription');
+    if (!isJoined || !entry?.topics?.has(topic)) return false;
+
+    try {
+      return await this.#session.rooms.watch(entry, topic);
+    } catch (error) {
+      if (!wasSubscribed) this.#session.leave(entry, topic);
+      throw error;
+    }
   }
 
   /** @param {string} topic */

@@ -17,6 +17,7 @@ const QUIET_MS = 5;
  * @typedef {object} SessionHandlers
  * @property {(body: any, signal?: AbortSignal) => object | Promise<object>} deliver
  * @property {(body: any, signal: AbortSignal) => Promise<object>} query
+ * @property {(body: any) => void} member
  * @property {(stream: SessionStream) => void} cutover the carrier wants all earlier streams closed
  * @property {(error: unknown) => void} error
  * @typedef {SessionHandlers & import('../stream.js').StreamHandlers<SessionStream>} StreamHandlers
@@ -65,6 +66,11 @@ export class SessionStream extends Stream {
     super.request(type, body, onResponse, fields, payload);
   }
 
+  /** @param {number} watch */
+  unwatch(watch) {
+    if (!this.isClosed) this.send(`{"type":"unwatch","watch":${watch}}`);
+  }
+
   /**
    * @override
    * @protected
@@ -90,6 +96,7 @@ export class SessionStream extends Stream {
     if (frame.clock !== undefined) this.#carrierClock.observe(frame.clock, performance.now());
 
     if (frame.type === 'cancel') this.#cancellable.get(frame.re)?.abort();
+    else if (frame.type === 'member') this.#handlers.member(frame.body);
     else if (frame.type === 'cutover') this.#handlers.cutover(this);
     else super.handle(frame, bytes);
   }

@@ -7,6 +7,7 @@
 import { SwitchboardError } from '../errors.js';
 import { setLoopTimeout } from '../loop-timeout.js';
 import { Members } from './members.js';
+import { Rooms } from './rooms.js';
 import { SocketsByUser, isLate, isTakeover } from './takeovers.js';
 import { Topics } from './topics.js';
 
@@ -110,6 +111,7 @@ export class Session {
    */
   constructor(calls, log, health, onDrain) {
     this.health = health;
+    this.rooms = new Rooms(log);
     this.#calls = calls;
     this.#log = log;
     this.#onDrain = onDrain;
@@ -169,6 +171,7 @@ export class Session {
     this.#ungranted.delete(serial);
     this.#toNotify.delete(entry);
     for (const name of entry.topics?.keys() ?? []) this.topics.remove(entry, name);
+    for (const name of entry.watches?.keys() ?? []) this.rooms.unwatch(entry, name);
     this.members.removeAll(entry);
 
     // A socket that comes and goes during an outage leaves nothing in the queue.
@@ -202,6 +205,7 @@ export class Session {
   leave(entry, name) {
     if (!this.topics.remove(entry, name)) return false;
 
+    this.rooms.unwatch(entry, name);
     this.members.update(entry, name);
     this.resume(entry);
     if (this.hasUnsent) this.onChange();
@@ -596,7 +600,10 @@ export class Session {
     const [name] = operation.topics;
     const subscribers = [...this.topics.members(name)];
     const { refusal, misled } = this.topics.refuse(name, error);
-    for (const entry of subscribers) this.members.update(entry, name);
+    for (const entry of subscribers) {
+      this.rooms.unwatch(entry, name);
+      this.members.update(entry, name);
+    }
 
     this.#log.refusal(`topic ${error.code}`, refusal);
     for (const { client } of misled) this.#log.guard(() => client.subscriptionsChanged?.(operation.topics, false));

@@ -106,6 +106,7 @@ export class StreamLink {
     this.#handlers = {
       deliver: (body, signal) => dispatcher.deliver(body, signal),
       query: (body, signal) => answerQuery(session, log, body, signal),
+      member: (body) => session.rooms.take(body),
       doubt: (stream) => {
         if (stream === this.#current) this.#seek();
         else if (stream.isSilent) stream.close();
@@ -336,6 +337,7 @@ export class StreamLink {
     this.#session.renew(answer, sentAt);
     this.#sync();
     this.#pushes.use(stream);
+    this.#session.rooms.use(stream);
     if (former?.isSilent) former.close();
   }
 

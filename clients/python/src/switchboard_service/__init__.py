@@ -4,7 +4,16 @@ from . import _versions  # noqa: F401
 from ._access import Ban, BanResult, Logout
 from ._async_service import AsyncService
 from ._calls import CallError, CallNotSent, CallReply, CallResult, CallUnknown, Candidate
-from ._clients import AcknowledgingClient, Client, Message, PeerClient, Publisher, SubscribingClient
+from ._clients import (
+    AcknowledgingClient,
+    Client,
+    MemberEvent,
+    Message,
+    PeerClient,
+    Publisher,
+    RoomClient,
+    SubscribingClient,
+)
 from ._control import Disconnection, Subscription, SubscriptionRefusal
 from ._errors import HandlerError, SwitchboardError
 from ._events import (
@@ -67,6 +76,7 @@ __all__ = [
     "Member",
     "MemberChange",
     "MemberChangeType",
+    "MemberEvent",
     "MemberRule",
     "Members",
     "Message",
@@ -83,6 +93,7 @@ __all__ = [
     "Refused",
     "Registration",
     "Registry",
+    "RoomClient",
     "RuleTopics",
     "Sent",
     "Service",

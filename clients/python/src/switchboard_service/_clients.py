@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any, Protocol, TypedDict, TypeVar
+from typing import Any, Literal, Protocol, TypedDict, TypeVar
 
 from ._reporting import log
 
@@ -76,6 +76,21 @@ class SubscribingClient(Client, Protocol):
 
     async def subscriptions_changed(self, topics: list[str], begins: bool, /) -> None:
         """Tells the client that it now gets these topics, or no longer gets them."""
+
+
+class MemberEvent(TypedDict):
+    """Arrival or departure in a room."""
+
+    type: Literal["member.joined", "member.left"]
+    topic: str
+    user: str
+
+
+class RoomClient(Client, Protocol):
+    """Socket that joins rooms with `members=True`."""
+
+    async def member(self, event: MemberEvent, /) -> None:
+        """Tells the client of an arrival or a departure. Events of a room come one at a time."""
 
 
 class Background:

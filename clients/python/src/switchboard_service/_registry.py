@@ -5,7 +5,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Literal, Unpack
+from typing import Literal, Unpack, overload
 
 from . import _calls
 from ._calls import CallResult
@@ -182,13 +182,24 @@ class Registry:
         """Waits like `may_serve`, but through any outage: True only for a registered user."""
         return await self._until(registration, Session.holds)
 
-    async def join(self, registration: Registration, topic: str) -> bool:
+    @overload
+    async def join(self, registration: Registration, topic: str, *, members: Literal[False] = False) -> bool: ...
+
+    @overload
+    async def join(self, registration: Registration, topic: str, *, members: Literal[True]) -> list[str] | None: ...
+
+    async def join(self, registration: Registration, topic: str, *, members: bool = False) -> bool | list[str] | None:
         """Subscribes a socket to a topic, and waits until every later push to the topic finds it,
         and `may_serve` is true. Returns False if the socket is closed or leaves first. Raises
         `ValueError` for an invalid topic, and `SwitchboardError` if the cluster refuses it. Under a
         member rule it also waits for the membership, which the cluster refuses beyond its limit.
 
-        In an outage it returns like `may_serve`, and the client gets `missed` afterwards."""
+        In an outage it returns like `may_serve`, and the client gets `missed` afterwards.
+
+        With `members`, it returns the members that came before this user, the oldest first, and the
+        method `member` of the client continues that list. After `missed`, join again. The result is
+        `None` if the socket is closed or leaves first, or if a later such join replaces this one.
+        The cluster refuses a room without a member rule, or with more than 1,000 members."""
         since = time.monotonic()
         runtime = self._holder(registration)
         try:
@@ -203,11 +214,16 @@ class Registry:
             effect = "its subscribers get only the pushes to exactly this name"
             log.warning("Switchboard: the topic %r is no pattern: %s", topic, effect)
 
-        if runtime is not None and await runtime.in_loop(runtime.session.join(registration, topic, since)):
+        if runtime and members:
+            session = runtime.session
+            if watch := await runtime.in_loop(session.join_room(registration, topic, since)):
+                session.in_loop(partial(session.rooms.release, watch))
+                return watch.earlier.result()
+        elif runtime is not None and await runtime.in_loop(runtime.session.join(registration, topic, since)):
             return True
 
         await self._await_close(registration)
-        return False
+        return None if members else False
 
     def leave(self, registration: Registration, topic: str) -> None:
         """Ends a subscription at once. Can be repeated."""

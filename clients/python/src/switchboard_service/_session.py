@@ -19,6 +19,7 @@ from ._memberships import PROBE_PAUSE, Membership, Memberships
 from ._open_calls import OpenCalls
 from ._registrations import Owner, Registration
 from ._reporting import ErrorReporter, log
+from ._rooms import Rooms, RoomWatch
 from ._status import ClusterHandlers, Health, Status
 from ._takeovers import SocketsByUser, is_late, is_takeover
 from ._topics import Room, Topics
@@ -76,6 +77,7 @@ class Session:
         self.encoder = encoder
         self.calls = OpenCalls(calls_max, encoder)
         self.background = Background()
+        self.rooms = Rooms(self.background)
         self.reporter = ErrorReporter()
         self.health = Health(handlers, self.background)
         self.queued_writes = 0
@@ -186,6 +188,7 @@ class Session:
 
     def leave(self, registration: Registration, topic: str) -> None:
         self.topics.remove(registration, topic)
+        self.rooms.unwatch(registration, topic)
         self.memberships.follow(registration, topic)
         self._resume_waiters()
         if self.topics.unsent or self.memberships.has_work:
@@ -207,6 +210,7 @@ class Session:
             self.sockets.clear()
 
         self.calls.disconnect()
+        self.rooms.close()
         self._end_outage()
         self._resume_waiters()
         self.sync_soon()
@@ -264,6 +268,24 @@ class Session:
         if refusal := subscription.refusal:
             raise SwitchboardError(refusal.code, str(refusal), body=refusal.body)
         return has_joined
+
+    async def join_room(self, registration: Registration, topic: str, since: float) -> RoomWatch | None:
+        """Joins a topic, and waits for the list of a new watch on its members."""
+        was_subscribed = topic in registration._topics
+        if not await self.join(registration, topic, since):
+            return None
+
+        watch = self.rooms.watch(registration, topic)
+        try:
+            await asyncio.shield(watch.earlier)
+        except SwitchboardError:
+            if not was_subscribed:
+                self.leave(registration, topic)
+            raise
+        except asyncio.CancelledError:
+            self.rooms.abandon(watch)
+            raise
+        return watch
 
     def is_confirmed(self, registration: Registration, topic: str, as_member: bool) -> bool:
         is_found = topic in self.topics.confirmed and registration._is_found
@@ -512,6 +534,7 @@ class Session:
         for registration in self.topics.refuse(topic, SwitchboardError(error["code"], text, body=result)):
             self.background.tell(registration._client, "subscriptions_changed", [topic], False)
         for registration in subscribers:
+            self.rooms.unwatch(registration, topic)
             self.memberships.follow(registration, topic)
 
     def _settle_membership(self, membership: Membership, result: Json) -> None:
@@ -537,6 +560,7 @@ class Session:
         registration._rooms = ()
         for topic in topics:
             self.topics.remove(registration, topic)
+            self.rooms.unwatch(registration, topic)
             self.memberships.follow(registration, topic)
 
         self._resume_waiters()

@@ -36,6 +36,8 @@ class Listener(NamedTuple):
     """Called when a stream closes, is asked to move, or begins or ends a silence."""
     cutover: Callable[["Stream"], None]
     """Called when the carrier of a stream wants all earlier streams closed."""
+    member: Callable[[Json], None] = lambda _: None
+    """Called with the body of each frame about watched rooms."""
 
 
 class Stream:
@@ -100,6 +102,10 @@ class Stream:
         self._requests[number] = done
         self._socket.send(_frames.request(kind, number, body, payload, began), is_binary=payload is not None)
 
+    def unwatch(self, number: int) -> None:
+        if not self.end:
+            self._socket.send(b'{"type":"unwatch","watch":%d}' % number)
+
     def flush(self) -> None:
         self._socket.flush()
 
@@ -142,6 +148,8 @@ class Stream:
             case "move":
                 self.must_move = True
                 self._listener.changed(self)
+            case "member":
+                self._listener.member(frame["body"])
             case "cutover":
                 self._listener.cutover(self)
             case _ if "seq" in frame:

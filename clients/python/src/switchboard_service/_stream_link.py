@@ -334,7 +334,8 @@ class StreamLink:
         return None
 
     def _new_stream(self, turn: Round, seconds: float) -> Stream:
-        stream = Stream(turn.endpoint, turn.attempt(seconds), Listener(self._start, self._changed, self._close_before))
+        listener = Listener(self._start, self._changed, self._close_before, self._session.rooms.take)
+        stream = Stream(turn.endpoint, turn.attempt(seconds), listener)
         self._streams[stream] = None
         return stream
 
@@ -418,6 +419,7 @@ class StreamLink:
             former.close("the carrier is silent")
 
         self.pushes.use(stream)
+        self._session.rooms.use(stream)
         self._attached.set_result(None)
         self._attached = asyncio.Future()
         self._session.sync_soon()

@@ -104,7 +104,9 @@ impl OwnedName {
                 | Event::Missed
                 | Event::CallEnded(_)
                 | Event::Subscribed(_)
-                | Event::Unsubscribed(_) => {}
+                | Event::Unsubscribed(_)
+                | Event::MemberJoined(_)
+                | Event::MemberLeft(_) => {}
             }
         }
     }

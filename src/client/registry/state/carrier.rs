@@ -295,6 +295,7 @@ impl State {
                 return self.respond(id, re, status, body);
             }
             (CarrierFrameType::Cancel, Some(seq), _) => self.cancel(FrameId { stream: id, seq }),
+            (CarrierFrameType::Member, ..) => self.take_members(&serde_json::from_str(body)?),
             (CarrierFrameType::Move, ..) => stream.is_leaving = true,
             (CarrierFrameType::Cutover, ..) => self.close_streams_before(id),
             _ => {}
@@ -383,7 +384,9 @@ impl State {
             return self.settle_sync(at, status, body);
         }
         let Some(request) = self.attachments.request.take_if(|open| open.id == re) else {
-            self.settle_push(re, status, body);
+            if !self.settle_watch(re, status, body) {
+                self.settle_push(re, status, body);
+            }
             return Ok(());
         };
 
@@ -419,6 +422,7 @@ impl State {
 
         self.renew(answer, sent_at, false);
         self.send_sync();
+        self.renew_watches();
         if let Some(former) = silent {
             self.abandon(former);
         }

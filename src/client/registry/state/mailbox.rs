@@ -4,13 +4,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Waker;
 
+use switchboard_wire::session_stream::MemberChange;
+
 use super::FrameId;
 use super::deliveries::Write;
-use crate::registry::Closed;
 use crate::registry::message::Content;
+use crate::registry::{Closed, Member};
 
 /// Limits of the waiting events. A socket beyond them is too slow.
-const EVENTS_MAX: usize = 16_384;
+pub(super) const EVENTS_MAX: usize = 16_384;
 const BYTES_MAX: usize = 32 << 20;
 
 /// Capacity that an empty queue keeps, so that a burst costs no lasting memory.
@@ -27,6 +29,7 @@ pub(crate) enum Queued {
     Call(FrameId, Arc<Content>),
     CallEnded(String),
     Missed,
+    Member(MemberChange, Member),
     Subscribed(Vec<String>),
     Unsubscribed(Vec<String>),
 }
@@ -38,7 +41,7 @@ impl Queued {
             Self::Subscribed(names) | Self::Unsubscribed(names) => {
                 names.iter().map(String::len).sum()
             }
-            Self::CallEnded(_) | Self::Missed => 0,
+            Self::CallEnded(_) | Self::Missed | Self::Member(..) => 0,
         }
     }
 }
@@ -79,6 +82,12 @@ impl Mailbox {
             self.events.shrink_to(IDLE_CAPACITY);
         }
         Some(event)
+    }
+
+    /// Drops the events of a room, which a new list shows already.
+    pub(super) fn drop_members_of(&mut self, topic: &str) {
+        self.events
+            .retain(|event| !matches!(event, Queued::Member(_, member) if member.topic == topic));
     }
 
     /// Ends the events, and returns those that the application has not taken.

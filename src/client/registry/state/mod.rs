@@ -18,6 +18,7 @@ mod pushes;
 mod queries;
 mod receipt;
 mod recent_writes;
+mod rooms;
 mod rules;
 mod session;
 mod sockets;
@@ -35,6 +36,7 @@ pub(super) use mailbox::Queued;
 pub(super) use names::Grant;
 pub(super) use pushes::{EncodedPush, PushResponse, PushResult};
 pub(super) use receipt::Receipt;
+pub(super) use rooms::RoomTicket;
 pub(super) use topics::Ticket;
 
 use super::{Closed, ConnectionState, Health, Status};
@@ -48,6 +50,7 @@ use mailbox::Mailbox;
 use open_frames::{OpenFrames, Work};
 use pushes::Pushes;
 use recent_writes::RecentWrites;
+use rooms::Rooms;
 use session::{Effect, Session};
 
 /// Time on the clock of leases.
@@ -103,6 +106,7 @@ pub(super) struct State {
     link: Link,
     session: Session,
     pushes: Pushes,
+    rooms: Rooms,
 
     latest_serial: Serial,
     /// One for each registration that the application holds, also after its socket was closed.
@@ -143,6 +147,7 @@ impl State {
             link: Link::default(),
             session,
             pushes: Pushes::default(),
+            rooms: Rooms::default(),
             latest_serial: PROCESS,
             mailboxes: HashMap::new(),
             waiting: BTreeSet::new(),
@@ -295,6 +300,7 @@ impl State {
             Effect::Unsubscribed(serial, topic) => {
                 self.tell(serial, Queued::Unsubscribed(vec![topic.to_string()]));
             }
+            Effect::Unwatched(serial, topic) => self.unwatch_room(&(serial, topic)),
             Effect::Resume(serial) => self.resume(serial),
             Effect::ResumeAll => {
                 for serial in std::mem::take(&mut self.waiting) {

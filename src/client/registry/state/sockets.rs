@@ -164,7 +164,7 @@ impl State {
         self.open_mailbox(serial).err()
     }
 
-    fn open_mailbox(&mut self, serial: Serial) -> Result<&mut Mailbox, Closed> {
+    pub(super) fn open_mailbox(&mut self, serial: Serial) -> Result<&mut Mailbox, Closed> {
         let mailbox = self.mailboxes.get_mut(&serial);
         let mailbox = mailbox.ok_or_else(Closed::unregistered)?;
         match mailbox.closed() {

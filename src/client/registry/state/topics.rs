@@ -36,6 +36,8 @@ pub(super) struct Subscription {
     pub(super) is_accepted: bool,
     /// Whether it counts for the membership of its user.
     pub(super) is_member: bool,
+    /// Whether the socket has asked for the members of the topic.
+    pub(super) is_watched: bool,
 }
 
 #[derive(Debug, Default)]

@@ -62,6 +62,8 @@ pub(super) enum Effect {
     Closed(Serial, Closed),
     /// A subscription has ended against the will of the application.
     Unsubscribed(Serial, Arc<str>),
+    /// A subscription with a watch on its room has ended.
+    Unwatched(Serial, Arc<str>),
     /// The waits of one socket may be over.
     Resume(Serial),
     /// The waits of all sockets may be over.

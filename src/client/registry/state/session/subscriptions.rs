@@ -82,8 +82,15 @@ impl Session {
     }
 
     pub(super) fn end_subscription(&mut self, serial: Serial, user: &Arc<str>, topic: &Arc<str>) {
-        let subscription = self.topics.remove(serial, topic);
-        if subscription.is_some_and(|subscription| subscription.is_member) {
+        let Some(subscription) = self.topics.remove(serial, topic) else {
+            return;
+        };
+
+        if subscription.is_watched {
+            self.effects
+                .push(Effect::Unwatched(serial, Arc::clone(topic)));
+        }
+        if subscription.is_member {
             let key = MemberKey {
                 topic: Arc::clone(topic),
                 user: Arc::clone(user),

@@ -47,6 +47,8 @@ final class Carriers implements SessionStream.Listener {
 
         CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, RemoteClock clock, int bytesMax);
 
+        void takeMembers(JsonNode notice);
+
         void closed(SessionStream stream, int code, String reason);
 
         /** No stream is left, and every address has failed. */
@@ -294,6 +296,11 @@ final class Carriers implements SessionStream.Listener {
     public CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, RemoteClock clock,
             int bytesMax) {
         return owner.handleRequest(frame, payload, clock, bytesMax);
+    }
+
+    @Override
+    public void takeMembers(JsonNode notice) {
+        owner.takeMembers(notice);
     }
 
     @Override

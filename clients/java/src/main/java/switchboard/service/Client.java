@@ -32,6 +32,9 @@ public interface Client {
     /** Reports subscriptions that have begun or ended without a {@code join} or {@code leave}. */
     default void subscriptionsChanged(List<String> topics, boolean begins) throws IOException { }
 
+    /** Reports an arrival or a departure in a room of {@link Registry#joinWithMembers}. */
+    default void member(MemberEvent event) throws IOException { }
+
     /** Client that acknowledges messages. For others, {@code Ack.CLIENT} is never reached. */
     interface WithAcks extends Client {
         /**

@@ -2,11 +2,13 @@ package switchboard.service;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Consumer;
 
 /**
  * Registered socket. As an {@code Executor} it is the queue of that socket: a task runs in order
@@ -78,6 +80,11 @@ public final class Registration implements Executor {
     /** Subscribes the socket to a topic. See {@link Registry#join}. */
     public CompletableFuture<Boolean> join(String topic) {
         return registry.join(this, topic);
+    }
+
+    /** Joins a room, and follows its members. See {@link Registry#joinWithMembers}. */
+    public CompletableFuture<Boolean> joinWithMembers(String topic, Consumer<List<String>> earlier) {
+        return registry.joinWithMembers(this, topic, earlier);
     }
 
     /** Ends a subscription. Can be repeated. */

@@ -1,6 +1,7 @@
 package switchboard.service;
 
 import java.time.Duration;
+import java.util.List;
 import java.util.Objects;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
@@ -229,6 +230,23 @@ public final class Registry implements Sender, AutoCloseable {
     public CompletableFuture<Boolean> join(Registration registration, String topic) {
         synchronized (session.reactor) {
             return Threads.handOver(session.topics.join(own(registration), topic));
+        }
+    }
+
+    /**
+     * Like {@link #join}, for a topic with a member rule. {@code earlier} gets the members that
+     * came before this user, the oldest first. It runs in the queue of the socket, before the calls
+     * of {@link Client#member} that continue the list, and perhaps after the future is complete.
+     * After {@link Client#missed}, join again. The cluster refuses a room without a member rule, or
+     * with more than 1,000 members.
+     *
+     * @return false also if a later call for this topic replaces this one
+     */
+    public CompletableFuture<Boolean> joinWithMembers(Registration registration, String topic,
+            Consumer<List<String>> earlier) {
+        Objects.requireNonNull(earlier, "earlier");
+        synchronized (session.reactor) {
+            return Threads.handOver(session.topics.joinWithMembers(own(registration), topic, earlier));
         }
     }
 

@@ -40,6 +40,7 @@ final class Session implements Carriers.Owner {
     private final Runnable onDrain;
     private final Changes changes = new Changes(this::wake);
     private final Carriers carriers;
+    private final Rooms rooms;
     private final Deliveries deliveries;
     private final OpenCalls calls;
     private final Queries queries;
@@ -81,8 +82,9 @@ final class Session implements Carriers.Owner {
         // A key can select an app, so only the cluster knows whether the lower limit applies.
         boolean mayHaveApp = settings.app != null || settings.key != null;
         int topicBytesMax = mayHaveApp ? Names.APP_TOPIC_BYTES_MAX : Names.NAME_BYTES_MAX;
-        topics = new Topics(reactor, sockets, changes, log, topicBytesMax);
         carriers = new Carriers(reactor, log, cluster, Description.of(settings.application), leaseMs, this);
+        rooms = new Rooms(sockets, carriers::current);
+        topics = new Topics(reactor, sockets, rooms, changes, log, topicBytesMax);
         outbox = new Outbox(reactor, log, cluster, carriers::current);
         deliveries = new Deliveries(reactor, sockets, topics, settings.onMessage);
         calls = new OpenCalls(reactor, sockets, settings.callsMax);
@@ -186,12 +188,18 @@ final class Session implements Carriers.Owner {
         if (!id.equals(sockets.session())) {
             restart(id);
         }
+        rooms.renew();
         renewed(response, sentAt);
         ready.complete(null);
 
         syncing = null;
         sync();
         outbox.flush();
+    }
+
+    @Override
+    public void takeMembers(JsonNode notice) {
+        rooms.take(notice);
     }
 
     /** Topics come first, so that a client that gets {@code missed} misses nothing afterwards. */

@@ -43,6 +43,9 @@ final class SessionStream {
         /** Result of a delivery or a query. The stream cancels it if the sender gives up. */
         CompletableFuture<ObjectNode> handleRequest(JsonNode frame, byte[] payload, RemoteClock clock, int bytesMax);
 
+        /** Takes the body of a frame about watched rooms. */
+        void takeMembers(JsonNode notice);
+
         /** The carrier has asked for a move, or is silent. */
         void needsReplacement(SessionStream stream);
 
@@ -135,6 +138,10 @@ final class SessionStream {
         writer.send(envelope(type, null, Json.write(body), responder));
     }
 
+    void unwatch(long number) {
+        writer.send("{\"type\":\"unwatch\",\"watch\":" + number + "}");
+    }
+
     void sync(JsonNode body, Responder responder) {
         writer.sendWithClock(envelope("sync", null, Json.write(body), responder));
     }
@@ -188,6 +195,7 @@ final class SessionStream {
                 isMoving = true;
                 listener.needsReplacement(this);
             }
+            case "member" -> listener.takeMembers(frame.path("body"));
             case "cutover" -> listener.cutOver(this);
             default -> {
                 if (frame.has("seq") && limits != null) {

@@ -11,6 +11,7 @@ import java.util.NavigableMap;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
 
 /** Subscribers of each topic. The directory knows only which topics this process has. */
 final class Topics {
@@ -22,6 +23,8 @@ final class Topics {
         boolean isJoined;
         /** Whether somebody has been told that it holds. */
         boolean isAnnounced;
+        /** Null unless the application has asked for the members of the topic. */
+        Rooms.RoomWatch watch;
         private SwitchboardException refusal;
     }
 
@@ -33,6 +36,7 @@ final class Topics {
     final Memberships memberships;
 
     private final Sockets sockets;
+    private final Rooms rooms;
     private final Changes changes;
     private final Log log;
     private final int bytesMax;
@@ -44,8 +48,9 @@ final class Topics {
     private long version;
     private boolean hasWarnedOfPattern;
 
-    Topics(Reactor reactor, Sockets sockets, Changes changes, Log log, int bytesMax) {
+    Topics(Reactor reactor, Sockets sockets, Rooms rooms, Changes changes, Log log, int bytesMax) {
         this.sockets = sockets;
+        this.rooms = rooms;
         this.changes = changes;
         this.log = log;
         this.bytesMax = bytesMax;
@@ -72,6 +77,22 @@ final class Topics {
 
         add(socket, topic).isJoined = true;
         return confirmation(socket, topic, true);
+    }
+
+    /** Like {@link #join}, and then watches the members of the topic. */
+    CompletableFuture<Boolean> joinWithMembers(Registration socket, String topic, Consumer<List<String>> earlier) {
+        boolean wasSubscribed = socket.subscriptions.containsKey(topic);
+        return join(socket, topic).thenCompose(isJoined -> {
+            if (!isJoined) {
+                return CompletableFuture.completedFuture(false);
+            }
+
+            return rooms.watch(socket, topic, earlier).whenComplete((isListed, error) -> {
+                if (error != null && !wasSubscribed) {
+                    leave(socket, topic);
+                }
+            });
+        });
     }
 
     Subscription add(Registration socket, String topic) {
@@ -131,6 +152,7 @@ final class Topics {
         if (subscription == null) {
             return false;
         }
+        rooms.unwatch(subscription);
         memberships.followRules(socket, topic, subscription);
 
         Members members = topics.get(topic);
