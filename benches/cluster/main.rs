@@ -66,7 +66,7 @@ use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 44] = [
+const PARTS: [(&str, Part); 45] = [
     ("scale", |table| Box::pin(scale::run(table))),
     ("restart", |table| Box::pin(restart::run(table))),
     ("disk", |table| Box::pin(disk::run(table))),
@@ -74,6 +74,7 @@ const PARTS: [(&str, Part); 44] = [
     ("topics", |table| Box::pin(topics::run(table))),
     ("presence", |table| Box::pin(presence::run(table))),
     ("members", |table| Box::pin(members::run(table))),
+    ("rooms", |table| Box::pin(members::rooms::run(table))),
     ("publishing", |table| Box::pin(publishing::run(table))),
     ("quiet", |table| Box::pin(quiet::run(table))),
     ("distant", |table| Box::pin(distant::run(table))),

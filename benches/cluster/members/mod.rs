@@ -4,6 +4,7 @@
 mod death;
 mod guests;
 mod joins;
+pub(crate) mod rooms;
 
 use std::time::Duration;
 
@@ -133,7 +134,7 @@ impl Setup {
         let bystander = cluster
             .gateway_with(1, "3s", &["--replica", "lru:10000"])
             .await;
-        put_rule(&cluster).await;
+        put_rule(&cluster, GRACE_MS).await;
 
         Self {
             sessions: Sessions::open(&cluster).await,
@@ -178,9 +179,9 @@ impl Setup {
 }
 
 /// Sets the rule. A new leader refuses it until it knows the versions of all nodes.
-async fn put_rule(cluster: &Cluster) {
+async fn put_rule(cluster: &Cluster, grace_ms: u32) {
     let url = format!("http://{}/v1/member-rules/rooms", cluster.nodes[0].api);
-    let rule = json!({ "topics": ["room:*"], "grace_ms": GRACE_MS });
+    let rule = json!({ "topics": ["room:*"], "grace_ms": grace_ms });
     let put = async || {
         let answer = cluster
             .http

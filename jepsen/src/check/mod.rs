@@ -3,6 +3,7 @@
 
 pub mod age;
 pub mod agreement;
+pub mod arrivals;
 pub mod availability;
 pub mod broadcasts;
 pub mod cache;

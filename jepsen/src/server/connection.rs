@@ -183,6 +183,8 @@ impl Connection<'_> {
                 self.calls.remove(&id);
                 json!({ "type": "cancel", "re": id, "reason": "cancelled" })
             }
+            Event::MemberJoined(member) => json!({ "type": "member.joined", "user": member.user }),
+            Event::MemberLeft(member) => json!({ "type": "member.left", "user": member.user }),
             Event::Missed if !self.announce().await? => json!({ "type": "missed" }),
             _ => return Ok(()),
         };
@@ -215,6 +217,10 @@ impl Connection<'_> {
         match frame["type"].as_str() {
             Some("subscribe") => {
                 let response = requests::subscribe(&self.server.probe, self.registration, frame);
+                self.responses.push(response.boxed());
+            }
+            Some("enter") => {
+                let response = requests::enter(self.registration, frame);
                 self.responses.push(response.boxed());
             }
             Some("push") => {

@@ -35,6 +35,20 @@ pub(super) fn subscribe<'a>(
     }
 }
 
+/// Joins a room with its list.
+pub(super) fn enter(
+    registration: &Registration,
+    request: &Value,
+) -> impl Future<Output = Value> + use<> {
+    let earlier = registration.join_with_members(request["topic"].as_str().unwrap_or_default());
+    async move {
+        match earlier.await {
+            Ok(users) => json!({ "type": "earlier", "users": users }),
+            Err(error) => json!({ "type": "error", "message": error.to_string() }),
+        }
+    }
+}
+
 /// Pushes the `body` of a request. The response says whether the answer is `settled`, and whether
 /// the push was `sent_once`.
 pub(super) fn push<'a>(

@@ -2,6 +2,7 @@
 //! invariants that it proves, and its checkers.
 
 mod append;
+mod arrivals;
 pub(crate) mod available;
 mod broadcasts;
 mod cache;
@@ -58,6 +59,7 @@ pub const WORKLOADS: &[Workload] = &[
     topics::TOPICS,
     presence::PRESENCE,
     rooms::ROOMS,
+    arrivals::ARRIVALS,
     membership::MEMBERSHIP,
     leaders::LEADERS,
     upgrade::UPGRADE,
