@@ -12,6 +12,7 @@ mod order;
 pub mod process;
 mod processes;
 mod refusals;
+mod rooms;
 mod shared_frames;
 mod topics;
 mod verbs;
