@@ -66,7 +66,8 @@ pub(crate) async fn run(table: &mut Table) {
     let beside = Some(("with a hundredth of them", costs[0]));
     table.line(&what, "µs", Target::RatioAtMost(1.3), costs[1], beside);
 
-    compare_joins(table, &visitor).await;
+    compare_joins(table, &visitor, "at another server").await;
+    compare_joins(table, &register(&registry, "guest"), "at the same server").await;
 }
 
 /// Adds sockets that each watch a room of their own.
@@ -108,7 +109,7 @@ async fn visit(visitor: &Registration, hosts: &[Registration], round: usize) -> 
 }
 
 /// Joins occupied rooms one after the other, by turns with and without a list.
-async fn compare_joins(table: &mut Table, visitor: &Registration) {
+async fn compare_joins(table: &mut Table, visitor: &Registration, place: &str) {
     let mut plain = Times::default();
     let mut listed = Times::default();
     for turn in 0..JOINS {
@@ -119,10 +120,10 @@ async fn compare_joins(table: &mut Table, visitor: &Registration) {
         let began = Instant::now();
         let earlier = visitor.join_with_members(&room(2 * turn + 1)).await;
         listed.push(began.elapsed());
-        assert_eq!(earlier.map(|users| users.len()), Ok(1));
+        assert!(earlier.is_ok_and(|users| !users.is_empty()));
     }
 
-    let what = "median time of a join with its list";
+    let what = &format!("median time of a join with its list, beside a member {place}");
     let beside = Some(("a plain join", plain.percentile_ms(0.5)));
     table.line(
         what,

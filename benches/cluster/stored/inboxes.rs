@@ -16,6 +16,7 @@ use super::client::{Client, gather};
 use super::{ANSWER_WITHIN, Service, ask};
 use crate::crowd::PATIENCE;
 use crate::floors::connect;
+use crate::peers::has_flag;
 use crate::push::post;
 use crate::scale::limited;
 use crate::table::{Table, Target, median};
@@ -38,7 +39,9 @@ const LIST: usize = 1000;
 const HOUR_S: u64 = 3600;
 
 pub(crate) async fn run(table: &mut Table) {
-    measure(table, Service::embedded().await).await;
+    if !has_flag("--redis") {
+        measure(table, Service::embedded().await).await;
+    }
     if let Some(service) = Service::with_redis().await {
         measure(table, service).await;
     }
@@ -89,6 +92,10 @@ fn cpu_us(service: &Service) -> f64 {
     all.into_iter().map(cpu_seconds).sum::<f64>() * 1e6
 }
 
+fn redis_us(service: &Service) -> f64 {
+    service.store.iter().copied().map(cpu_seconds).sum::<f64>() * 1e6
+}
+
 async fn rest_us(service: &Service) -> f64 {
     sleep(REST).await;
     let before = cpu_us(service);
@@ -109,9 +116,13 @@ async fn confirmations(table: &mut Table, service: &Service) {
     }
 
     let mut rounds = [Vec::new(), Vec::new()];
+    let mut in_redis = [Vec::new(), Vec::new()];
     for _ in 0..ROUNDS {
-        for (kind, rounds) in rounds.iter_mut().enumerate() {
-            rounds.push(round(service, kind * CLIENTS, &arrived).await);
+        for kind in 0..2 {
+            let before = redis_us(service);
+            let (pushes, cpu_us) = round(service, kind * CLIENTS, &arrived).await;
+            rounds[kind].push(cpu_us / pushes);
+            in_redis[kind].push((redis_us(service) - before) / pushes);
         }
     }
 
@@ -133,6 +144,12 @@ async fn confirmations(table: &mut Table, service: &Service) {
     );
     let without = Some(("without one", plain));
     table.line(&what, "us", Target::RatioAtMost(1.3), confirmed, without);
+
+    let [plain, confirmed] = in_redis.map(|rounds| median(&rounds).0);
+    if plain > 0.0 {
+        let without = Some(("without one", plain));
+        table.line("... in Redis alone", "us", Target::None, confirmed, without);
+    }
 }
 
 async fn follow(mut client: Client, confirms: bool, arrived: Arc<AtomicUsize>) -> Option<()> {
@@ -157,8 +174,8 @@ async fn follow(mut client: Client, confirms: bool, arrived: Arc<AtomicUsize>) -
     }
 }
 
-/// Pushes to the clients from number `first` on, and returns the CPU time for each push.
-async fn round(service: &Service, first: usize, arrived: &AtomicUsize) -> f64 {
+/// Pushes to the clients from number `first` on, and returns the number and CPU time of all.
+async fn round(service: &Service, first: usize, arrived: &AtomicUsize) -> (f64, f64) {
     let api = &service.entrance.api;
     let body = format!(r#"{{"data":"{:x>100}","store":true}}"#, "");
     let before = cpu_us(service);
@@ -181,7 +198,7 @@ async fn round(service: &Service, first: usize, arrived: &AtomicUsize) -> f64 {
     poll(PATIENCE, has_all).await;
     sleep(SETTLE).await;
     assert_eq!(arrived.swap(0, Ordering::Relaxed), pushes);
-    (cpu_us(service) - before) / pushes as f64
+    (pushes as f64, cpu_us(service) - before)
 }
 
 fn lists(users: Range<usize>) -> impl Iterator<Item = Range<usize>> {
