@@ -74,6 +74,9 @@ export async function simultaneousJoins(trial) {
       assert.deepEqual(guest.earlier, earlier, `the lists of ${topic} are ${show(guests.map((one) => one.earlier))}`);
       await guest.gets(order.slice(place + 1).map(joined));
     }
+
+    // The cluster of the suite has a low limit of memberships.
+    await Promise.all(clients.map((client) => client.succeed('leave', { topic })));
   }
 }
 
